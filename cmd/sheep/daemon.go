@@ -12,6 +12,7 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+	"syscall"
 	"time"
 
 	"github.com/urfave/cli/v2"
@@ -40,6 +41,9 @@ const (
 	// stopTimeout bounds a clean stop: handing primaries over, answering clients, a last
 	// checkpoint.
 	stopTimeout = 30 * time.Second
+
+	// With fewer open objects for each drive, the stores' default leaves the node too few files.
+	fewObjectFiles = 128
 
 	diskTimeout    = 20 * time.Second
 	diskTimeoutMin = time.Second // a disk that sleeps, or writes much at once, may take as long
@@ -100,6 +104,9 @@ func daemonOptions(c *cli.Context) (*daemon.Options, error) {
 		}
 		o.Node.Dirs = append(o.Node.Dirs, dir)
 	}
+	if files := daemon.ObjectFiles(1, len(o.Node.Dirs)); files < fewObjectFiles {
+		o.Node.Store.OpenFilesMax = files
+	}
 	var err error
 	if o.Node.Name, err = nodeName(c); err != nil {
 		return nil, err
@@ -152,7 +159,7 @@ func daemonOptions(c *cli.Context) (*daemon.Options, error) {
 	if o.MemoryBytes, err = memoryBudget(c); err != nil {
 		return nil, err
 	}
-	if o.Keys, err = keySource(c); err != nil {
+	if o.Keys, err = daemonKeys(c); err != nil {
 		return nil, err
 	}
 	socket := c.String("nbd-socket")
@@ -254,6 +261,15 @@ func nbdOfCluster(ctx context.Context, s *certs.Security, n *node.Config) bool {
 	return n.Secure || n.NBD != "" && s.Check(ctx, n.NBD) != nil
 }
 
+// filesHint continues the text of an error that a low limit on open files has caused. Libraries
+// keep only the text of such errors.
+func filesHint(err error) string {
+	if !strings.Contains(err.Error(), syscall.EMFILE.Error()) {
+		return ""
+	}
+	return "; raise the limit with `ulimit -n`"
+}
+
 func usageError(err error) error { return usagef("%v", err) }
 
 // listenAddress completes HOST to HOST:PORT.
@@ -281,6 +297,7 @@ func hostDir() hostdir.Dir {
 // daemon runs a node until it is told to stop.
 func (s *shell) daemon(c *cli.Context) error {
 	s.becomeService()
+	defer stopOnHangup(c)()
 	o, err := daemonOptions(c)
 	if err != nil {
 		return err
@@ -306,7 +323,7 @@ func (s *shell) daemon(c *cli.Context) error {
 	defer membudget.Limit(o.MemoryBytes, log)()
 	n, err := daemon.Start(c.Context, *o, log)
 	if err != nil {
-		return &coded{exitFailed, fmt.Sprintf("Failed to start the node: %v", err)}
+		return &coded{exitFailed, fmt.Sprintf("Failed to start the node: %v%s", err, filesHint(err))}
 	}
 	sdnotify.Send("READY=1")
 	wait := func() error {

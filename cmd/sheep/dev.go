@@ -26,6 +26,7 @@ import (
 	"github.com/sheepdog-go/sheepdog/internal/cli/nodes"
 	"github.com/sheepdog-go/sheepdog/internal/cli/waiting"
 	"github.com/sheepdog-go/sheepdog/internal/daemon"
+	"github.com/sheepdog-go/sheepdog/internal/membudget"
 	"github.com/sheepdog-go/sheepdog/internal/units"
 	"github.com/sheepdog-go/sheepdog/internal/wait"
 	"github.com/sheepdog-go/sheepdog/nbd"
@@ -34,6 +35,7 @@ import (
 
 const (
 	devNodesMax = 64
+	devFilesMax = 256 // open objects of a node
 	demoName    = "demo"
 	demoBytes   = 1 << 30
 	devPoll     = 20 * time.Millisecond
@@ -83,6 +85,7 @@ func parseDev(c *cli.Context) (*devOptions, error) {
 // dev runs a cluster until it is told to stop.
 func (s *shell) dev(c *cli.Context) error {
 	s.becomeService()
+	defer stopOnHangup(c)()
 	o, err := parseDev(c)
 	if err != nil {
 		return err
@@ -92,6 +95,7 @@ func (s *shell) dev(c *cli.Context) error {
 	if err != nil {
 		return err
 	}
+	defer membudget.Limit(membudget.Default(), log)()
 	keep := o.dir != ""
 	if !keep {
 		if o.dir, err = os.MkdirTemp("", "sheep-dev-"); err != nil {
@@ -117,7 +121,7 @@ func (s *shell) dev(c *cli.Context) error {
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(c.Context), stopTimeout)
 	defer cancel()
 	if err = cmp.Or(err, cluster.stop(ctx)); err != nil {
-		return &coded{exitFailed, fmt.Sprintf("Failed to run the cluster: %v", err)}
+		return &coded{exitFailed, fmt.Sprintf("Failed to run the cluster: %v%s", err, filesHint(err))}
 	}
 	return nil
 }
@@ -131,6 +135,9 @@ type devCluster struct {
 // started is in the result, also with an error.
 func startDev(ctx context.Context, o *devOptions, log *slog.Logger, notes io.Writer) (*devCluster, error) {
 	cluster := &devCluster{}
+	if err := daemon.CheckFiles(o.nodes); err != nil {
+		return cluster, err
+	}
 	for i := range o.nodes {
 		options := o.node(i)
 		n, err := daemon.Start(ctx, options, log.With("on", options.Node.Name))
@@ -173,7 +180,7 @@ func devHost(i int) string { return fmt.Sprintf("127.0.0.%d", i+1) }
 
 // devStore is the settings of stores that share a laptop: little memory, small journals.
 var devStore = objstore.Config{SegmentBytes: 8 << 20, JournalBytesMax: 256 << 20, CheckpointBytes: 64 << 20, TableCacheBytes: 64 << 20,
-	OpenFilesMax: 256, ReserveBytes: 8 << 20, DirtyBytesMax: 32 << 20}
+	ReserveBytes: 8 << 20, DirtyBytesMax: 32 << 20}
 
 // node is the options of one of them.
 func (o *devOptions) node(i int) daemon.Options {
@@ -181,6 +188,7 @@ func (o *devOptions) node(i int) daemon.Options {
 	n := daemon.Options{Node: node.Config{Dirs: []string{dir}, Listen: net.JoinHostPort(devHost(i), strconv.Itoa(o.port)), GossipPort: o.gossipPort,
 		NBD: net.JoinHostPort(devHost(i), strconv.Itoa(o.nbdPort)), VNodes: 64, Name: filepath.Base(dir), Store: devStore},
 		Socket: nbd.UnixSocket{Path: filepath.Join(dir, "nbd.sock")}, NBDBytesMax: 256 << 20, RetainBytesMax: 16 << 20}
+	n.Node.Store.OpenFilesMax = min(devFilesMax, daemon.ObjectFiles(o.nodes, 1))
 	for other := range o.nodes {
 		if other != i {
 			n.Node.Join = append(n.Node.Join, devHost(other))

@@ -6,7 +6,19 @@ import (
 	"os/signal"
 	"syscall"
 	"time"
+
+	"github.com/urfave/cli/v2"
 )
+
+// stopOnHangup has a command that runs nodes end cleanly when its terminal closes, unless it runs
+// under nohup. That lasts until stop is called.
+func stopOnHangup(c *cli.Context) (stop func()) {
+	if signal.Ignored(syscall.SIGHUP) {
+		return func() {}
+	}
+	c.Context, stop = signal.NotifyContext(c.Context, syscall.SIGHUP)
+	return stop
+}
 
 // sameSignal is how long a signal may be followed by another one that means the same: some who send
 // one send it to the process and to its group.

@@ -2,12 +2,12 @@ package daemon
 
 import (
 	"context"
-	"io/fs"
 	"log/slog"
 	"net"
 	"os"
 	"path/filepath"
 
+	"github.com/sheepdog-go/sheepdog/internal/bind"
 	"github.com/sheepdog-go/sheepdog/internal/wait"
 	"github.com/sheepdog-go/sheepdog/nbd"
 	"github.com/sheepdog-go/sheepdog/objstore/vfs"
@@ -16,11 +16,13 @@ import (
 // listenUnix creates a socket with its directory. A full XFS or btrfs has no room even for a
 // socket. It is then created later, since the cluster needs the node's copies and its vote.
 func (o *Options) listenUnix(u nbd.UnixSocket, log *slog.Logger) (net.Listener, error) {
-	dir, mode := filepath.Dir(u.Path), fs.FileMode(0o755) // the socket has a mode of its own
-	if dir == filepath.Clean(o.Node.Dirs[0]) {
-		mode = 0o700 // this one is the node's
+	var err error
+	if dir := filepath.Dir(u.Path); dir == filepath.Clean(o.Node.Dirs[0]) {
+		err = os.MkdirAll(dir, 0o700) // this one is the node's
+	} else {
+		err = bind.MakeSocketDir(dir)
 	}
-	if err := os.MkdirAll(dir, mode); err != nil {
+	if err != nil {
 		return nil, err
 	}
 	l, err := nbd.ListenUnix(u)
