@@ -8,9 +8,11 @@ import (
 	"net"
 	"os"
 	"os/exec"
+	"path/filepath"
+	"slices"
 	"strconv"
-	"syscall"
 
+	"github.com/urfave/cli/v2"
 	"golang.org/x/sys/unix"
 
 	"github.com/sheepdog-go/sheepdog/internal/logsink"
@@ -18,9 +20,9 @@ import (
 	"github.com/sheepdog-go/sheepdog/nbd"
 )
 
-// A Go program cannot fork; --fork starts the program again, in a session of its own, with this
-// variable set to the descriptor of a pipe, and waits until "ready" comes through it or the child
-// has ended. Sockets from systemd keep their places before the pipe.
+// A Go program cannot fork; --fork starts the program again, with this variable set to the
+// descriptor of a pipe, and waits until "ready" comes through it or the child has ended. All
+// inherited descriptors keep their numbers: sockets from systemd, and files named as /dev/fd/N.
 const (
 	forkedVariable = "SHEEP_NBD_FORKED"
 	readyWord      = "ready"
@@ -41,16 +43,18 @@ func forkAndWait(ctx context.Context) error {
 	defer r.Close()
 	child := exec.Command(exe, os.Args[1:]...)
 	child.Args[0] = os.Args[0] // systemd spares, at the very end, who calls itself @...
-	sockets := passedSockets()
-	child.Env = append(os.Environ(), fmt.Sprintf("%s=%d", forkedVariable, firstPassed+len(sockets)))
-	child.Stdout, child.Stderr = os.Stdout, os.Stderr
-	child.ExtraFiles = append(sockets, w)
-	child.SysProcAttr = &syscall.SysProcAttr{Setsid: true}
-	if err := child.Start(); err != nil {
-		w.Close()
-		return fmt.Errorf("start the background process: %w", err)
+	if os.Getenv("LISTEN_PID") != strconv.Itoa(os.Getpid()) {
+		os.Unsetenv("LISTEN_FDS") // of another process
+	}
+	child.Env = append(os.Environ(), fmt.Sprintf("%s=%d", forkedVariable, w.Fd()))
+	child.Stdin, child.Stdout, child.Stderr = os.Stdin, os.Stdout, os.Stderr
+	if _, err = unix.FcntlInt(w.Fd(), unix.F_SETFD, 0); err == nil { // ExtraFiles would replace descriptor 3
+		err = child.Start()
 	}
 	w.Close()
+	if err != nil {
+		return fmt.Errorf("start the background process: %w", err)
+	}
 	stop := context.AfterFunc(ctx, func() { child.Process.Signal(unix.SIGTERM) })
 	defer stop()
 	said, _ := io.ReadAll(io.LimitReader(r, int64(len(readyWord))))
@@ -64,22 +68,16 @@ func forkAndWait(ctx context.Context) error {
 	return errors.New("the background process ended before clients could connect")
 }
 
-// firstPassed is the first descriptor that systemd passes (sd_listen_fds(3)), as Go does to a
-// child.
-const firstPassed = 3
-
-// passedSockets are the sockets that systemd passed to this process.
-func passedSockets() (list []*os.File) {
-	if os.Getenv("LISTEN_PID") != strconv.Itoa(os.Getpid()) {
-		os.Unsetenv("LISTEN_FDS") // somebody else's
-		return nil
+// hideForkPipe keeps the pipe from the programs that the child runs. The parent would wait for
+// them, such as for an agent that a key command has started.
+func hideForkPipe() {
+	if fd, err := strconv.Atoi(os.Getenv(forkedVariable)); err == nil {
+		unix.CloseOnExec(fd)
 	}
-	n, _ := strconv.Atoi(os.Getenv("LISTEN_FDS")) // a bad number is for the child to complain of
-	for fd := range n {
-		list = append(list, os.NewFile(uintptr(firstPassed+fd), "socket from systemd"))
-	}
-	return list
 }
+
+// firstPassed is the first descriptor that systemd passes (sd_listen_fds(3)).
+const firstPassed = 3
 
 // systemdListeners are the sockets that systemd passed to this process, or to the one that started
 // it in the background.
@@ -90,8 +88,8 @@ func systemdListeners() ([]net.Listener, error) {
 	return nbd.SystemdListeners()
 }
 
-// ready tells the service manager and the parent that clients can connect, and lets go of the
-// parent's terminal.
+// ready tells the service manager and the parent that clients can connect. The child of --fork goes
+// into the background first.
 func (o *options) ready() error {
 	o.waits.Stop()
 	sdnotify.Send("READY=1")
@@ -105,20 +103,62 @@ func (o *options) ready() error {
 	if err != nil {
 		return fmt.Errorf("%s is not a file descriptor: %w", forkedVariable, err)
 	}
+	if err := detach(!o.needsDir); err != nil {
+		return fmt.Errorf("continue in the background: %w", err)
+	}
 	pipe := os.NewFile(uintptr(fd), "pipe to the parent")
+	defer pipe.Close()
 	if _, err := pipe.WriteString(readyWord); err != nil {
 		return fmt.Errorf("notify the parent process: %w", err)
 	}
-	pipe.Close()
+	return nil
+}
+
+// detach leaves the caller's session and streams, and if wanted its directory, whose file system
+// can then be unmounted. Until now, a key command could ask for a password on the terminal.
+func detach(leaveDir bool) error {
+	if _, err := unix.Setsid(); err != nil {
+		return err
+	}
+	if leaveDir {
+		if err := os.Chdir("/"); err != nil {
+			return err
+		}
+	}
 	null, err := os.OpenFile(os.DevNull, os.O_RDWR, 0)
 	if err != nil {
 		return err
 	}
 	defer null.Close()
 	for fd := range 3 {
+		if fd == unix.Stderr && keepsLog(fd) {
+			continue
+		}
 		if err := unix.Dup3(int(null.Fd()), fd, 0); err != nil {
-			return fmt.Errorf("detach from the terminal: %w", err)
+			return err
 		}
 	}
 	return nil
+}
+
+// keepsLog reports whether the log may continue on a descriptor: a file, a terminal, or systemd's
+// journal. The reader of a pipe or another socket may wait for its end, as $(sheep-nbd ... 2>&1)
+// and ssh do.
+func keepsLog(fd int) bool {
+	var st unix.Stat_t
+	if unix.Fstat(fd, &st) != nil {
+		return false
+	}
+	kind := st.Mode & unix.S_IFMT
+	return kind == unix.S_IFREG || kind == unix.S_IFCHR || os.Getenv("JOURNAL_STREAM") == fmt.Sprintf("%d:%d", st.Dev, st.Ino)
+}
+
+// namesRelativePath reports whether a file that is still used after the start has a relative path.
+// Such paths are not made absolute, because that of a socket could become too long.
+func namesRelativePath(c *cli.Context, o *options) bool {
+	paths := []string{o.socket.Path, o.plain, o.pidFile, o.freezeHook, c.String("tls-dir"), c.String("tls-access")}
+	for _, dir := range o.offline.dirs {
+		paths = append(paths, dir.Path)
+	}
+	return slices.ContainsFunc(paths, func(path string) bool { return path != "" && !filepath.IsAbs(path) })
 }

@@ -2,9 +2,7 @@ package main
 
 import (
 	"context"
-	"fmt"
 	"sync"
-	"syscall"
 
 	"github.com/sheepdog-go/sheepdog/nbd"
 )
@@ -12,7 +10,7 @@ import (
 // counted is a backend that knows how many clients have the export open.
 type counted struct {
 	nbd.Backend
-	most int // at a time; 0: any number
+	most int // connections that are served at a time; 0: any number
 
 	mu   sync.Mutex
 	open int
@@ -31,17 +29,11 @@ func (c *counted) Info(ctx context.Context, name string) (nbd.ExportInfo, error)
 	return info, err
 }
 
-// Open lets a client in, if there is room.
+// Open counts a client.
 func (c *counted) Open(ctx context.Context, name string) (nbd.Device, nbd.ExportInfo, error) {
 	c.mu.Lock()
-	full := c.most > 0 && c.open >= c.most
-	if !full {
-		c.open++
-	}
+	c.open++
 	c.mu.Unlock()
-	if full {
-		return nil, nbd.ExportInfo{}, fmt.Errorf("%d clients are already connected (-e): %w", c.most, syscall.EBUSY)
-	}
 	d, info, err := c.Backend.Open(ctx, name)
 	if err != nil {
 		c.leave()

@@ -62,7 +62,7 @@ type options struct {
 	describe string        // what clients are told it is; "": what the cluster knows
 	shaking  time.Duration // a client's handshake
 	clients  int           // most at a time; 0: any number
-	fork     bool
+	bitmaps  []string      // of -B
 	pidFile  string
 	target   string // NAME[:SNAP]
 	connect  time.Duration
@@ -78,6 +78,7 @@ type options struct {
 	freezeHook string     // "": none
 	ambiguous  bool       // see resolveTarget
 	at         *time.Time // see resolveTime
+	needsDir   bool       // the working directory is still used after the start
 
 	spare *trust.Credentials // root's, for the time in which this machine's node is down; nil: none
 
@@ -87,7 +88,12 @@ type options struct {
 func main() {
 	nodes.DropComments()
 	limitMemory()
-	ctx, stop := signal.NotifyContext(context.Background(), syscall.SIGINT, syscall.SIGTERM, syscall.SIGHUP)
+	hideForkPipe()
+	ending := []os.Signal{syscall.SIGINT, syscall.SIGTERM}
+	if !signal.Ignored(syscall.SIGHUP) { // as under nohup
+		ending = append(ending, syscall.SIGHUP)
+	}
+	ctx, stop := signal.NotifyContext(context.Background(), ending...)
 	errs := logsink.New(os.Stderr)
 	code := run(ctx, os.Args, os.Stdout, errs)
 	errs.Flush()
@@ -153,7 +159,7 @@ func newApp(out, errs io.Writer) *cli.App {
 			&cli.StringFlag{Name: "at", Usage: "serve the last snapshot up to `TIME`: 14:02:30 (today), '2026-12-20 18:00', or 2026-12-20 (its end)"},
 			&cli.StringFlag{Name: "export-name", Aliases: []string{"x"}, Usage: "export the VDI as `NAME`"},
 			&cli.StringFlag{Name: "description", Aliases: []string{"D"}, Usage: "describe the export to clients as `TEXT`"},
-			&cli.IntFlag{Name: "shared", Aliases: []string{"e"}, Usage: "serve at most `NUM` connections at a time; 0 means no limit"},
+			&cli.IntFlag{Name: "shared", Aliases: []string{"e"}, Usage: "serve at most `NUM` connections at a time, and let further ones wait; 0 means no limit"},
 			&cli.IntFlag{Name: "handshake-limit", Value: 10, Usage: "disconnect clients whose handshake takes more than `SECONDS`"},
 			&cli.BoolFlag{Name: "fork", Usage: "continue in the background once clients can connect"},
 			&cli.StringFlag{Name: "pid-file", TakesFile: true, Usage: "write the process id to `FILE`"},
@@ -176,12 +182,12 @@ func newApp(out, errs io.Writer) *cli.App {
 			if done, err := aboutDevices(c, out); done {
 				return err
 			}
+			if c.Bool("fork") && !forked() { // before parse, which reads files that may be pipes
+				return forkAndWait(c.Context)
+			}
 			o, err := parse(c)
 			if err != nil {
 				return err
-			}
-			if o.fork && !forked() {
-				return forkAndWait(c.Context)
 			}
 			return serve(c.Context, o)
 		}},
@@ -198,7 +204,7 @@ func newApp(out, errs io.Writer) *cli.App {
 			"sheep-nbd --offline /mnt/node1,/mnt/node2 -k vm1.sock vm1",
 		},
 	}
-	return cmdline.Build(&cli.App{HideVersion: true, Writer: out, ErrWriter: errs}, root, nil)
+	return cmdline.Build(&cli.App{HideVersion: true, DisableSliceFlagSeparator: true, Writer: out, ErrWriter: errs}, root, nil)
 }
 
 // aboutItself prints what needs neither cluster nor kernel.
@@ -214,7 +220,7 @@ func aboutItself(c *cli.Context, out io.Writer) error {
 // parse checks the flags.
 func parse(c *cli.Context) (*options, error) {
 	o := &options{stay: c.Bool("persistent"), readOnly: c.Bool("read-only"), export: c.String("export-name"), describe: c.String("description"),
-		clients: c.Int("shared"), shaking: time.Duration(c.Int("handshake-limit")) * time.Second, fork: c.Bool("fork"), pidFile: c.String("pid-file"), connect: c.Duration("connect-timeout"), level: c.String("log-level")}
+		clients: c.Int("shared"), shaking: time.Duration(c.Int("handshake-limit")) * time.Second, pidFile: c.String("pid-file"), connect: c.Duration("connect-timeout"), level: c.String("log-level")}
 	usage := func(format string, v ...any) (*options, error) { return nil, usageError{fmt.Errorf(format, v...)} }
 	if c.NArg() == 0 && c.IsSet("vhost-user") {
 		return usage("name a socket and the VDI: sheep-nbd --vhost-user PATH NAME[:SNAP]")
@@ -260,8 +266,12 @@ func parse(c *cli.Context) (*options, error) {
 	if o.freezeHook, err = parseFreezeHook(c, o); err != nil {
 		return nil, err
 	}
-	if o.offline, err = parseOffline(c); err != nil || len(o.offline.dirs) > 0 {
-		return o, err
+	if o.offline, err = parseOffline(c); err != nil {
+		return nil, err
+	}
+	o.bitmaps, o.needsDir = c.StringSlice("bitmap"), namesRelativePath(c, o)
+	if len(o.offline.dirs) > 0 {
+		return o, nil
 	}
 	address := cmp.Or(node, c.String("address"))
 	if address == "" || !o.device.wanted {

@@ -150,7 +150,7 @@ func TestNoCluster(t *testing.T) {
 	}
 }
 
-// TestCounted: no more clients than -e says, and the last one's leaving is told.
+// TestCounted: the last client's leaving is told.
 func TestCounted(t *testing.T) {
 	mem := nbd.NewMemBackend()
 	mem.Add(nbd.ExportInfo{Name: "disk", Size: 1 << 20, MultiConn: true})
@@ -163,9 +163,6 @@ func TestCounted(t *testing.T) {
 	b, _, err := c.Open(ctx, "disk")
 	if err != nil {
 		t.Fatal(err)
-	}
-	if _, _, err := c.Open(ctx, "disk"); err == nil {
-		t.Error("a third client was let in")
 	}
 	if _, _, err := c.Open(ctx, "nonesuch"); err == nil {
 		t.Error("a disk that is not there was opened")

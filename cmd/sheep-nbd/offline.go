@@ -61,6 +61,9 @@ func serveOffline(ctx context.Context, o *options, log *slog.Logger) error {
 		return fmt.Errorf("open VDI %s: %w", o.target, err)
 	}
 	backend := offline.Backend(im, cmp.Or(o.export, o.target), cmp.Or(o.describe, "read from stopped nodes"), nil)
+	if err := o.checkBitmaps(ctx, backend); err != nil {
+		return fmt.Errorf("open VDI %s: %w", o.target, err)
+	}
 	if !o.device.wanted {
 		return serveSockets(ctx, o, backend, nil, func() {}, nil, log)
 	}

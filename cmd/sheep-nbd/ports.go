@@ -6,8 +6,8 @@ import (
 	"fmt"
 	"log/slog"
 	"net"
-	"os"
 	"path/filepath"
+	"strings"
 	"syscall"
 
 	"github.com/urfave/cli/v2"
@@ -20,7 +20,9 @@ import (
 
 // parseSecurity checks the flags about TLS.
 func parseSecurity(c *cli.Context, o *options) (err error) {
-	o.security, err = certs.FromFlags(c, "")
+	if o.security, err = certs.FromFlags(c, ""); err == nil {
+		o.security.OneVDI = true
+	}
 	if err == nil && o.socket.Path == "" && !o.device.wanted {
 		if err = o.security.Check(c.Context, o.bind); wire.Unanswered(err) {
 			err = nil // it is asked again before it counts
@@ -45,6 +47,10 @@ type ports struct {
 // openPorts opens the sockets that systemd passed, or else the one that the flags ask for.
 func openPorts(ctx context.Context, o *options, b nbd.Backend, r *routing, observe nbd.Observer, log *slog.Logger) (*ports, error) {
 	cfg := bounded(nbd.Config{Logger: log, Observe: observe, QuietDrain: true, HandshakeTimeout: o.shaking})
+	shared := make(seats, o.clients)
+	if o.clients > 0 {
+		cfg.Closed = shared.free
+	}
 	local, err := nbd.NewServer(r.configure(cfg), b)
 	if err != nil {
 		return nil, err
@@ -80,6 +86,11 @@ func openPorts(ctx context.Context, o *options, b nbd.Backend, r *routing, obser
 		}
 		p.list = []net.Listener{l}
 	}
+	if o.clients > 0 {
+		for i, l := range p.list {
+			p.list[i] = shared.limit(l)
+		}
+	}
 	if err := p.route(o, r); err != nil {
 		p.close()
 		return nil, err
@@ -108,7 +119,7 @@ func (p *ports) route(o *options, r *routing) error {
 }
 
 func listenUnix(socket nbd.UnixSocket) (net.Listener, error) {
-	if err := os.MkdirAll(filepath.Dir(socket.Path), 0o755); err != nil { // /run may be empty
+	if err := bind.MakeSocketDir(filepath.Dir(socket.Path)); err != nil { // /run may be empty
 		return nil, fmt.Errorf("create a directory for the socket: %w", err)
 	}
 	return nbd.ListenUnix(socket)
@@ -126,7 +137,11 @@ func listen(ctx context.Context, o *options, log *slog.Logger) (net.Listener, er
 	if err != nil {
 		return nil, fmt.Errorf("listen for NBD clients: %w", err)
 	}
-	l, err := net.Listen("tcp", at)
+	network := "tcp"
+	if strings.HasPrefix(at, "0.0.0.0:") { // package net would listen on all IPv6 addresses too
+		network = "tcp4"
+	}
+	l, err := net.Listen(network, at)
 	if errors.Is(err, syscall.EADDRINUSE) {
 		err = fmt.Errorf("%w; a node may have that port: use a unix socket with -k PATH, or another port with -p", err)
 	}

@@ -1,13 +1,17 @@
 package main
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"slices"
 
 	"github.com/urfave/cli/v2"
 
+	"github.com/sheepdog-go/sheepdog/cluster/state"
 	"github.com/sheepdog-go/sheepdog/internal/cli/cmdline"
+	"github.com/sheepdog-go/sheepdog/nbd"
+	"github.com/sheepdog-go/sheepdog/vdi"
 )
 
 // qemuOption is an option of qemu-nbd for which this program has none of its own. It changes
@@ -15,6 +19,7 @@ import (
 type qemuOption struct {
 	long, short string
 	bare        bool     // it takes no value
+	repeated    bool     // each of its values counts
 	accepted    []string // the values that are not refused
 	refusal     string   // the reason, and what to do instead; "": it is always accepted
 }
@@ -47,8 +52,9 @@ var qemuOptions = []qemuOption{
 	{long: "detect-zeroes", accepted: []string{"off"},
 		refusal: "writes are not searched for zeros; give the client discard=unmap,detect-zeroes=unmap"},
 
-	// The changes since each snapshot are always offered, as qemu:dirty-bitmap:TAG.
-	{long: "bitmap", short: "B"},
+	// The changes since each snapshot are always offered, as qemu:dirty-bitmap:TAG. See
+	// checkBitmaps.
+	{long: "bitmap", short: "B", repeated: true},
 	{long: "all-bitmaps", bare: true},
 	{long: "allocation-depth", short: "A", bare: true,
 		refusal: "layers are not reported; `nbdinfo --map=qemu:dirty-bitmap:TAG URI` lists the changes since a snapshot"},
@@ -69,9 +75,12 @@ func qemuFlags() (flags []cli.Flag) {
 		if o.short != "" {
 			aliases = []string{o.short}
 		}
-		if o.bare {
+		switch {
+		case o.bare:
 			flags = append(flags, &cli.BoolFlag{Name: o.long, Aliases: aliases, Hidden: true})
-		} else {
+		case o.repeated:
+			flags = append(flags, &cli.StringSliceFlag{Name: o.long, Aliases: aliases, Hidden: true, KeepSpace: true})
+		default:
 			flags = append(flags, &cli.StringFlag{Name: o.long, Aliases: aliases, Hidden: true})
 		}
 	}
@@ -113,6 +122,25 @@ func checkQEMUOptions(c *cli.Context) error {
 			typed += "=" + c.String(o.long)
 		}
 		return usageError{fmt.Errorf("qemu-nbd's %s is not supported: %s", typed, o.refusal)}
+	}
+	return nil
+}
+
+// checkBitmaps refuses a -B that names no bitmap of a backend's default export.
+func (o *options) checkBitmaps(ctx context.Context, b nbd.Backend) error {
+	for _, bitmap := range o.bitmaps {
+		info, err := b.Info(ctx, "")
+		if err != nil {
+			return err
+		}
+		if slices.Contains(info.Contexts, "qemu:dirty-bitmap:"+bitmap) {
+			continue
+		}
+		if len(o.offline.dirs) > 0 {
+			return errors.New("--offline offers no bitmaps: leave -B out")
+		}
+		name, _ := vdi.SplitName(o.target)
+		return fmt.Errorf("it has no bitmap %q: -B takes the tag of an earlier snapshot, which `sheep vdi history %s` lists", bitmap, state.Quote(name))
 	}
 	return nil
 }

@@ -35,7 +35,8 @@ var qemuLines = []struct{ lines, ours, refusal string }{
 	{lines: "-n|--nocache|--cache=none|--cache=off|--cache writeback|--cache=unsafe"},
 	{lines: "--aio=threads|--aio=native|--aio=io_uring"},
 	{lines: "--discard=unmap|--discard=on|--detect-zeroes=off"},
-	{lines: "-B monday -B tuesday|--bitmap=monday|--all-bitmaps"},
+	{lines: "-B monday -B a,b|--bitmap=monday --bitmap a,b", ours: "-Bmonday -Ba,b"},
+	{lines: "--all-bitmaps"},
 
 	{lines: "-f qcow2|--format=luks|--format=", refusal: "qemu-nbd's --format=.*sheep vdi import"},
 	{lines: "-f", refusal: "-f requires -d"},

@@ -149,7 +149,7 @@ func connect(ctx context.Context, o *options, log *slog.Logger) (*disks, error) 
 	if errors.Is(err, fs.ErrPermission) {
 		return nil, err
 	}
-	if _, explained := errors.AsType[client.Adviser](err); err != nil && !explained {
+	if _, explained := errors.AsType[client.Adviser](err); err != nil && !explained && !errors.Is(err, state.ErrNewer) {
 		err = fmt.Errorf("%w; is a sheep daemon running there? Name others with -a", err)
 	}
 	if err != nil {
@@ -178,6 +178,9 @@ func connect(ctx context.Context, o *options, log *slog.Logger) (*disks, error) 
 	if denied := d.checkRights(m, o); denied != nil {
 		err = denied
 	}
+	if err == nil && len(o.claims) == 0 { // a running guest needs its disk, also without the snapshot
+		err = o.checkBitmaps(ctx, vdi.NewBackend(c, vdi.BackendOptions{Only: o.target}))
+	}
 	if err == nil {
 		err = d.unlock(ctx, o.key)
 	}
@@ -186,7 +189,7 @@ func connect(ctx context.Context, o *options, log *slog.Logger) (*disks, error) 
 		if !m.Formatted() {
 			err = fmt.Errorf("%w; %s", state.ErrUnformatted, nodes.FormatHint)
 		} else if v == nil && errors.Is(err, fs.ErrNotExist) {
-			err = missingError{suggestColon(err, o.target), m}
+			err = missingError{suggestImport(suggestColon(err, o.target), o.target), m}
 		}
 		return nil, fmt.Errorf("open VDI %s: %w", o.target, err)
 	}

@@ -58,6 +58,7 @@ func startService(ctx context.Context, o *options, host claim.Host, claims []cla
 	}
 	select {
 	case <-late:
+		o.needsDir = true // the key has yet to be read
 		return s, nil
 	case <-s.found:
 	}
@@ -69,10 +70,14 @@ func startService(ctx context.Context, o *options, host claim.Host, claims []cla
 
 func (s *service) find(o *options, host claim.Host) {
 	defer close(s.found)
-	for {
+	for reported := false; ; {
 		s.disks, s.err = connect(s.ctx, o, s.log)
 		if !s.persists(o, host) || wait.Sleep(s.ctx, time.Second) != nil {
 			break
+		}
+		if errors.Is(s.err, state.ErrNewer) && !reported {
+			reported = true
+			s.log.Error("the guests' requests wait for a newer sheep-nbd", "err", s.err, "next", "install it, and restart this program")
 		}
 	}
 	if s.err != nil {

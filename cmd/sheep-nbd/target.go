@@ -6,10 +6,13 @@ import (
 	"fmt"
 	"log/slog"
 	"net"
+	"os"
+	"path/filepath"
 	"regexp"
 	"strconv"
 	"strings"
 	"time"
+	"unicode"
 
 	"github.com/sheepdog-go/sheepdog/cluster/rewind"
 	"github.com/sheepdog-go/sheepdog/cluster/state"
@@ -74,6 +77,18 @@ func suggestColon(err error, target string) error {
 		return err
 	}
 	return fmt.Errorf("%w; for a snapshot, write %s", err, state.Quote(target[:i]+":"+target[i+1:]))
+}
+
+// suggestImport adds a hint to the error about a missing target that is an image, as qemu-nbd
+// takes it.
+func suggestImport(err error, target string) error {
+	if st, missing := os.Stat(target); missing != nil || st.IsDir() {
+		return err
+	}
+	file := filepath.Base(target)
+	words := strings.FieldsFunc(strings.TrimSuffix(file, filepath.Ext(file)), func(r rune) bool { return !unicode.IsLetter(r) && !unicode.IsDigit(r) })
+	name := state.Quote(cmp.Or(strings.Join(words, "-"), "disk"))
+	return fmt.Errorf("%w; sheep-nbd serves VDIs, not files: run `sheep vdi import %s %s`, and then serve %[3]s", err, state.Quote(target), name)
 }
 
 // followed are the names of the VDIs that the target may mean.

@@ -35,6 +35,7 @@ type Security struct {
 	Insecure bool
 	// OfCluster says that the node serves with its cluster's certificates, not with those in dir.
 	OfCluster bool
+	OneVDI    bool // the server exports only one
 	dir       string
 	verify    bool
 	access    string // the list's file
@@ -102,8 +103,12 @@ func (s *Security) Check(ctx context.Context, address string) error {
 	if local {
 		return nil
 	}
-	return fmt.Errorf("%w NBD address '%s': without TLS, any machine that can reach it can read and write every VDI; use --%stls require "+
-		"(`sheep tls init` creates the certificates), or --%[3]sinsecure to accept the risk", ErrUsage, address, s.prefix)
+	exposed := "read and write every VDI"
+	if s.OneVDI {
+		exposed = "open this VDI"
+	}
+	return fmt.Errorf("%w NBD address '%s': without TLS, any machine that can reach it can %s; use --%stls require "+
+		"(`sheep tls init` creates the certificates), or --%[4]sinsecure to accept the risk", ErrUsage, address, exposed, s.prefix)
 }
 
 // loopback says whether an address is this machine's alone: all that its name stands for must be.

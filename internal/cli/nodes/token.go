@@ -10,6 +10,7 @@ import (
 	"io/fs"
 	"net"
 	"os"
+	"path/filepath"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -65,7 +66,7 @@ func ReadToken(file string) (*access.Token, error) {
 	}
 	token, err := parseToken(file, string(text))
 	if err == nil {
-		token.File = file
+		token.File, _ = filepath.Abs(file) // the program may change its directory
 	}
 	return token, err
 }
