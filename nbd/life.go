@@ -89,6 +89,7 @@ type ending struct {
 	wanted atomic.Bool
 	hungUp atomic.Bool          // see Peer.HungUp
 	parted atomic.Bool          // see Peer.Parted
+	disc   atomic.Bool          // see Peer.Disconnected
 	conn   atomic.Pointer[Conn] // nil until its transmission phase
 }
 
@@ -122,7 +123,11 @@ func (p Peer) Parted() bool { return p.end != nil && p.end.parted.Load() }
 // begun to end it. It is valid when the Device is closed.
 func (p Peer) HungUp() bool { return p.end != nil && p.end.hungUp.Load() }
 
-// noteEnd records for Parted and HungUp why the reader has ended.
+// Disconnected says that the client has ended its connection with a DISC. It is valid when the
+// Device is closed.
+func (p Peer) Disconnected() bool { return p.end != nil && p.end.disc.Load() }
+
+// noteEnd records for Parted, HungUp and Disconnected why the reader has ended.
 func (c *Conn) noteEnd(err error) {
 	why := cmp.Or(c.life.cause(), err)
 	closed := errors.Is(why, io.EOF) || errors.Is(why, errCutShort) || errors.Is(why, syscall.ECONNRESET) || errors.Is(why, syscall.EPIPE)
@@ -131,6 +136,7 @@ func (c *Conn) noteEnd(err error) {
 	idle := c.out.answered == c.gate.taken
 	c.mu.Unlock()
 	c.peer.end.hungUp.Store(hungUp)
+	c.peer.end.disc.Store(errors.Is(err, errDisconnect))
 	c.peer.end.parted.Store(errors.Is(err, errDisconnect) || hungUp && why == io.EOF && idle)
 }
 
