@@ -18,6 +18,7 @@ import (
 	"github.com/sheepdog-go/sheepdog/internal/claim"
 	"github.com/sheepdog-go/sheepdog/internal/logsink"
 	"github.com/sheepdog-go/sheepdog/internal/nbdkernel"
+	"github.com/sheepdog-go/sheepdog/internal/plain"
 	"github.com/sheepdog-go/sheepdog/internal/units"
 	"github.com/sheepdog-go/sheepdog/nbd"
 	"github.com/sheepdog-go/sheepdog/vdi"
@@ -81,7 +82,8 @@ func parseDevice(c *cli.Context) (d deviceOptions, err error) {
 	return d, nil
 }
 
-// aboutDevices does what needs no cluster: -d and -l. done says that it was one of these.
+// aboutDevices does what needs no cluster: -d and -l. done says that it was one of these. With -c,
+// it may start the program again (becomeFlusher).
 func aboutDevices(c *cli.Context, out io.Writer) (done bool, err error) {
 	switch {
 	case c.IsSet("disconnect"):
@@ -92,13 +94,16 @@ func aboutDevices(c *cli.Context, out io.Writer) (done bool, err error) {
 		if c.NArg() > 0 {
 			return true, usageError{fmt.Errorf("-d takes no VDI")}
 		}
-		return true, withKernel(func(k nbdkernel.Kernel) error { return nbdkernel.Detach(k, index, c.Bool("force")) })
+		warn := func(text string) { fmt.Fprintln(c.App.ErrWriter, "sheep-nbd: warning: "+plain.Text(text)) }
+		return true, withKernel(func(k nbdkernel.Kernel) error { return nbdkernel.Detach(c.Context, k, index, c.Bool("force"), warn) })
 	case c.Bool("list"):
 		return true, listDevices(out, c.Bool("json"))
 	case c.Bool("json"):
 		return true, usageError{errors.New("--json requires -l")}
 	case c.Bool("force"):
 		return true, usageError{errors.New("-f requires -d DEVICE")}
+	case c.IsSet("connect") && nbdkernel.Loaded():
+		becomeFlusher()
 	}
 	return false, nil
 }
@@ -155,9 +160,8 @@ func serveDevice(ctx context.Context, o *options, log *slog.Logger) error {
 			b.name = backendName(state.BaseIdentity(d.client.Map().Cluster), d.vdi, o)
 			abandonIfLost(k, left, claims, d.client.Map(), log)
 		}
-		err = attachAndServe(s.ctx, k, o, log, b)
-		ended, flush := s.close()
-		return errors.Join(err, ended, flush)
+		b.close = func() error { return errors.Join(s.close()) }
+		return attachAndServe(s.ctx, k, o, log, b)
 	})
 }
 
@@ -185,7 +189,7 @@ func (d *disks) serves(r claim.Record) bool {
 func leftDevice(o *options) (nbdkernel.Device, []claim.Record) {
 	devices, _ := nbdkernel.List() // Attach reports it
 	for _, d := range devices {
-		if served, _ := nbdkernel.Served(d.Index); served || o.device.Device != nbdkernel.AnyDevice && o.device.Device != d.Index {
+		if served, _ := nbdkernel.Served(d.Index); served || d.Detached || o.device.Device != nbdkernel.AnyDevice && o.device.Device != d.Index {
 			continue
 		}
 		list := claimsBeside(nbdkernel.LockFile(d.Index), claim.Kernel{})
@@ -224,7 +228,7 @@ func (s *service) sizes(last uint64) <-chan uint64 {
 func asDeviceServer(log *slog.Logger, f func(nbdkernel.Kernel) error) error {
 	time.Local = time.UTC // /etc/localtime may lie on the very disk that waits for us
 	return withKernel(func(k nbdkernel.Kernel) error {
-		becomeFlusher(log)
+		warnUnlessFlusher(log)
 		return f(k)
 	})
 }
@@ -239,9 +243,23 @@ type deviceBackend struct {
 
 	taken    func(index int, joined bool) // nbdkernel.Config.Taken
 	detached func()                       // the device is gone; may be nil
+	close    func() error                 // gives the VDI back; may be nil
 }
 
 func attachAndServe(ctx context.Context, k nbdkernel.Kernel, o *options, log *slog.Logger, b deviceBackend) (err error) {
+	var a *nbdkernel.Attachment
+	defer func() {
+		if b.close != nil {
+			err = errors.Join(err, b.close())
+		}
+		if a == nil {
+			return
+		}
+		if err != nil {
+			a.Fail(err)
+		}
+		a.Release() // last of all: sheep-nbd -d waits for this
+	}()
 	exports := nbdkernel.Watch(b.Backend)
 	server, err := nbd.NewServer(b.routing.configure(bounded(nbd.Config{Logger: log, Observe: b.observe, OpenTimeout: o.connect})), exports)
 	if err != nil {
@@ -257,11 +275,9 @@ func attachAndServe(ctx context.Context, k nbdkernel.Kernel, o *options, log *sl
 		cfg.Passer = b.routing
 	}
 	cfg.Backend, cfg.OpenTimeout, cfg.Logger, cfg.Taken = b.name, o.connect, log, b.taken
-	a, err := nbdkernel.Attach(ctx, k, server, exports, cfg)
-	if err != nil {
+	if a, err = nbdkernel.Attach(ctx, k, server, exports, cfg); err != nil {
 		return err
 	}
-	defer a.Release()
 	defer func() {
 		if a.Detached() && b.detached != nil {
 			b.detached()
@@ -272,15 +288,32 @@ func attachAndServe(ctx context.Context, k nbdkernel.Kernel, o *options, log *sl
 		return errors.Join(err, a.Leave())
 	}
 	defer removePid()
+	return runDevice(ctx, a, o, b.sizes(a.Size()), log)
+}
+
+// runDevice serves the device, and announces it when its partitions are there.
+func runDevice(ctx context.Context, a *nbdkernel.Attachment, o *options, resized <-chan uint64, log *slog.Logger) error {
+	ctx, leave := context.WithCancel(ctx)
+	defer leave()
+	ended := make(chan error, 1)
+	go func() { ended <- a.Run(ctx, resized) }()
+	select {
+	case err := <-ended:
+		return err
+	case <-a.Ready():
+	case <-time.After(o.connect):
+		log.Warn("the device is attached, but still waits for its partition table", "device", nbdkernel.DeviceName(a.Index()), "next", "see `sheep status`")
+	}
 	if o.device.Device == nbdkernel.AnyDevice {
 		out := logsink.New(os.Stdout)
 		fmt.Fprintln(out, nbdkernel.DeviceName(a.Index()))
 		out.Flush()
 	}
-	if err := o.ready(); err != nil {
-		return errors.Join(err, a.Leave())
+	err := o.ready()
+	if err != nil {
+		leave()
 	}
-	return a.Run(ctx, b.sizes(a.Size()))
+	return errors.Join(err, <-ended)
 }
 
 // sizes tells the VDI's size when it is another than last. What another VDI of the same name has,

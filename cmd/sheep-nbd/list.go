@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"fmt"
 	"io"
-	"os"
 	"strings"
 	"text/tabwriter"
 
@@ -19,7 +18,8 @@ type deviceRow struct {
 	Size        uint64 `json:"size"`
 	ReadOnly    bool   `json:"readOnly"`
 	Connections int    `json:"connections"`
-	Served      bool   `json:"served"` // a sheep-nbd runs for it
+	Served      bool   `json:"served"`             // a sheep-nbd runs for it
+	Detached    bool   `json:"detached,omitempty"` // it stays only until its last user closes it
 	Backend     string `json:"backend"`
 	Cluster     string `json:"cluster,omitempty"`
 	VDI         string `json:"vdi,omitempty"` // NAME or NAME:SNAP
@@ -27,7 +27,7 @@ type deviceRow struct {
 
 // listDevices prints what is attached.
 func listDevices(out io.Writer, asJSON bool) error {
-	if _, err := os.Stat("/sys/module/nbd"); err != nil {
+	if !nbdkernel.Loaded() {
 		return connectError{nbdkernel.ErrNoModule}
 	}
 	devices, err := nbdkernel.List()
@@ -36,7 +36,7 @@ func listDevices(out io.Writer, asJSON bool) error {
 	}
 	rows := []deviceRow{}
 	for _, d := range devices {
-		row := deviceRow{Device: nbdkernel.DeviceName(d.Index), Size: d.Size, ReadOnly: d.ReadOnly, Backend: d.Backend}
+		row := deviceRow{Device: nbdkernel.DeviceName(d.Index), Size: d.Size, ReadOnly: d.ReadOnly, Detached: d.Detached, Backend: d.Backend}
 		row.Served, row.Connections = nbdkernel.Served(d.Index)
 		row.Cluster, row.VDI = splitBackend(d.Backend)
 		rows = append(rows, row)
@@ -52,6 +52,8 @@ func listDevices(out io.Writer, asJSON bool) error {
 			mode = "ro"
 		}
 		switch {
+		case r.Detached:
+			how = "detached, still in use"
 		case !strings.HasPrefix(r.Backend, backendPrefix):
 			how = "not ours"
 		case !r.Served:

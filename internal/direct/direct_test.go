@@ -25,11 +25,11 @@ var quiet = slog.New(slog.DiscardHandler)
 // machine is a node, and what sheep-nbd knows of it.
 type machine struct {
 	*nbd.MemBackend
-	node                    Node
-	unfit, denied, kept     atomic.Bool
-	closed, ended, expected atomic.Int32
-	hung                    atomic.Pointer[chan struct{}]
-	ending                  atomic.Value // of the last link
+	node                      Node
+	unfit, denied, kept, disc atomic.Bool
+	closed, ended, expected   atomic.Int32
+	hung                      atomic.Pointer[chan struct{}]
+	ending                    atomic.Value // of the last link
 }
 
 func (m *machine) Choose() (Node, error) {
@@ -119,7 +119,7 @@ func pair(t testing.TB, kind int) (a, b *net.UnixConn) {
 func (m *machine) connect(t *testing.T, r *Router) net.Conn {
 	t.Helper()
 	client, server := pair(t, unix.SOCK_STREAM)
-	if !r.Pass(server, func() { m.ended.Add(1) }) {
+	if !r.Pass(server, func(disc bool) { m.disc.Store(disc); m.ended.Add(1) }) {
 		return nil
 	}
 	client.SetDeadline(time.Now().Add(8 * time.Second)) // less than the handshake's limit
@@ -148,6 +148,26 @@ func TestNodeReportsTheEndOfAConnection(t *testing.T) {
 	r.CloseRead()
 	if _, err := io.ReadAll(client); err != nil || m.left() {
 		t.Errorf("%v; the link has ended: %v", err, m.left())
+	}
+}
+
+func TestNodeReportsADisc(t *testing.T) {
+	m, _, r := start(t, time.Hour)
+	m.Add(nbd.ExportInfo{Size: 512})
+	open := "\x00\x00\x00\x03IHAVEOPT\x00\x00\x00\x01\x00\x00\x00\x00" // the client's flags, and EXPORT_NAME
+	disc := "\x25\x60\x95\x13\x00\x00\x00\x02" + string(make([]byte, 20))
+	for i, last := range []string{disc, ""} {
+		client := m.connect(t, r)
+		io.WriteString(client, open)
+		if _, err := io.ReadFull(client, make([]byte, 10)); err != nil {
+			t.Fatal(err)
+		}
+		io.WriteString(client, last)
+		client.Close()
+		eventually(t, "the connection ends", func() bool { return int(m.ended.Load()) == i+1 })
+		if m.disc.Load() != (last == disc) {
+			t.Errorf("after %q, a DISC is reported: %v", last, m.disc.Load())
+		}
 	}
 }
 

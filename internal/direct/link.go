@@ -57,6 +57,7 @@ type note struct {
 	Receipt *claim.Receipt `json:"receipt,omitempty"` // from it: the VDI is open, and the handshake waits
 	Noted   bool           `json:"noted,omitempty"`   // to it: the receipt is recorded
 	Parted  bool           `json:"parted,omitempty"`  // from it, at the end: nbd.Peer.Parted
+	Disc    bool           `json:"disc,omitempty"`    // the same for nbd.Peer.Disconnected; a release may lack it
 
 	// Wrote is a connection whose change the node is about to begin, and Held one whose change
 	// another writer holds up. A release that lacks such a note takes it for a heartbeat.

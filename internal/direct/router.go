@@ -98,7 +98,7 @@ type link struct {
 type duplicate struct {
 	fd    int
 	loan  Loan
-	ended func()
+	ended func(disconnected bool)
 }
 
 // NewRouter returns a Router. Run it.
@@ -106,9 +106,10 @@ func NewRouter(c Cluster, returnAfter time.Duration, log *slog.Logger) *Router {
 	return &Router{cluster: c, returnAfter: returnAfter, log: log, here: map[net.Conn]bool{}, kept: map[net.Conn]bool{}}
 }
 
-// Pass gives a new connection to the node, and later calls ended, which must not block. If it
-// returns false, the caller serves the connection, and calls Closed after its end.
-func (r *Router) Pass(c *net.UnixConn, ended func()) bool {
+// Pass gives a new connection to the node, and later calls ended, which must not block, with
+// nbd.Peer.Disconnected. If it returns false, the caller serves the connection, and calls Closed
+// after its end.
+func (r *Router) Pass(c *net.UnixConn, ended func(disconnected bool)) bool {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	if r.link == nil || len(r.link.conns) == 0 {
@@ -252,7 +253,7 @@ func dial(node Node, offer Offer) (*wire, error) {
 }
 
 // pass leaves c untouched if it fails.
-func (l *link) pass(c *net.UnixConn, cluster Cluster, ended func()) error {
+func (l *link) pass(c *net.UnixConn, cluster Cluster, ended func(bool)) error {
 	loan, err := cluster.Lend(c)
 	if err != nil {
 		return err
@@ -280,13 +281,13 @@ func (l *link) pass(c *net.UnixConn, cluster Cluster, ended func()) error {
 
 // drop ends a connection for the client and for the node, whether or not the node runs (DC1). Its
 // loan has ended.
-func (l *link) drop(number uint64) {
+func (l *link) drop(number uint64, disconnected bool) {
 	d := l.conns[number]
 	delete(l.conns, number)
 	unix.Shutdown(d.fd, unix.SHUT_RDWR)
 	unix.Close(d.fd)
 	l.used = time.Now()
-	d.ended()
+	d.ended(disconnected)
 }
 
 // take handles a note of the node. After an error the link must end.
@@ -305,7 +306,7 @@ func (l *link) take(n note) error {
 		return l.send(note{Conn: n.Conn, Noted: true}, nil)
 	}
 	recall := d.loan.End(n.Parted)
-	if l.drop(n.Conn); recall {
+	if l.drop(n.Conn, n.Disc); recall {
 		return errors.New("the client that writes was disconnected, and others were not")
 	}
 	return nil
@@ -366,7 +367,7 @@ func (r *Router) cut(why error) {
 	l.Close()
 	for number, d := range l.conns {
 		d.loan.Recall()
-		l.drop(number)
+		l.drop(number, false)
 	}
 	l.ended()
 }
@@ -410,7 +411,7 @@ func (l *listener) Accept() (net.Conn, error) {
 		case l.stays(c):
 			l.r.keep(c)
 			return c, nil
-		case !l.r.Pass(c.(*net.UnixConn), func() {}):
+		case !l.r.Pass(c.(*net.UnixConn), func(bool) {}):
 			return c, nil
 		}
 	}

@@ -213,7 +213,7 @@ func (l *servedLink) Open(ctx context.Context, name string) (nbd.Device, nbd.Exp
 func (l *servedLink) closed(nc net.Conn) {
 	entry, _ := l.conns.LoadAndDelete(nc)
 	if c := entry.(*passedConn); l.ctx.Err() == nil {
-		if err := l.wire.send(note{Conn: c.number, Parted: c.peer.Parted()}, nil); err != nil {
+		if err := l.wire.send(note{Conn: c.number, Parted: c.peer.Parted(), Disc: c.peer.Disconnected()}, nil); err != nil {
 			l.end(err)
 		}
 	}

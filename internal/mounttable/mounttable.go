@@ -2,6 +2,7 @@
 package mounttable
 
 import (
+	"io"
 	"iter"
 	"path/filepath"
 	"strings"
@@ -14,6 +15,9 @@ type Table []*mountinfo.Info
 
 // Read returns the mounts of this process.
 func Read() (Table, error) { return mountinfo.GetMounts(nil) }
+
+// Parse reads the mounts of any process from its file mountinfo.
+func Parse(r io.Reader) (Table, error) { return mountinfo.GetMountsFromReader(r, nil) }
 
 // Holding returns the innermost mount at or above an absolute path, or the zero value. Of several
 // at one place, the last is on top.

@@ -29,8 +29,11 @@ type fakeKernel struct {
 	t    *testing.T
 	root string
 
+	unused bool // new devices get no holder
+
 	mu      sync.Mutex
 	devices map[int]*fakeDevice
+	opens   int // so many attempts to connect find the free device open
 }
 
 type fakeDevice struct {
@@ -78,6 +81,14 @@ func (k *fakeKernel) show(index int, r *Request) {
 	}
 }
 
+// put writes a file below the root.
+func (k *fakeKernel) put(name, text string) {
+	name = filepath.Join(k.root, name)
+	if err := errors.Join(os.MkdirAll(filepath.Dir(name), 0o755), os.WriteFile(name, []byte(text), 0o644)); err != nil {
+		k.t.Error(err)
+	}
+}
+
 // attached says whether a view made now shows the device as attached.
 func (k *fakeKernel) attached(index int) bool {
 	v, err := openView(k.root)
@@ -96,8 +107,13 @@ func (k *fakeKernel) Connect(index int, r *Request) (int, error) {
 		for index = 0; k.devices[index] != nil; index++ {
 		}
 	}
-	if k.devices[index] != nil {
+	if k.opens--; k.devices[index] != nil || k.opens >= 0 {
 		return 0, syscall.EBUSY
+	}
+	k.put("dev/"+blockName(index), "")
+	if !k.unused {
+		k.put("sys/block/"+blockName(index)+"/holders/dm-0", "")
+		k.put("sys/block/dm-0/dm/name", "guest-root")
 	}
 	d := &fakeDevice{last: *r}
 	for _, fd := range r.Sockets {
@@ -245,7 +261,7 @@ type servedDevice struct {
 
 func (k *fakeKernel) config(device int) Config {
 	return Config{Device: device, Backend: "sheepdog:test/disk", Connections: 3, HoldDir: filepath.Join(k.root, "run"), root: k.root,
-		inUse: func(int) (string, bool) { return "a test", true }}
+		closeTime: time.Millisecond}
 }
 
 func serve(t *testing.T, k Kernel, b nbd.Backend, cfg Config, resized <-chan uint64) *servedDevice {
@@ -307,10 +323,10 @@ func eventually(t *testing.T, what string, ok func() bool) {
 type otherProcess struct {
 	server *nbd.Server
 	failed atomic.Bool
-	conns  sync.Map // *net.UnixConn → func()
+	conns  sync.Map // *net.UnixConn → func(bool)
 }
 
-func (p *otherProcess) Pass(c *net.UnixConn, ended func()) bool {
+func (p *otherProcess) Pass(c *net.UnixConn, ended func(bool)) bool {
 	if p.failed.Load() {
 		return false
 	}
@@ -330,7 +346,7 @@ func TestPassedConnectionsComeBack(t *testing.T) {
 	mem.Add(nbd.ExportInfo{Size: 1 << 20, MultiConn: true})
 	other.server, _ = nbd.NewServer(nbd.Config{Closed: func(c net.Conn) {
 		ended, _ := other.conns.LoadAndDelete(c)
-		ended.(func())()
+		ended.(func(bool))(false)
 	}}, mem)
 	cfg := k.config(AnyDevice)
 	cfg.Passer = other
@@ -350,12 +366,12 @@ func TestPassedConnectionsComeBack(t *testing.T) {
 // dropper is a Passer whose process cannot take descriptors, as when SELinux denies it.
 type dropper struct{ tried atomic.Bool }
 
-func (p *dropper) Pass(c *net.UnixConn, ended func()) bool {
+func (p *dropper) Pass(c *net.UnixConn, ended func(bool)) bool {
 	if p.tried.Swap(true) {
 		return false
 	}
 	c.Close()
-	ended()
+	ended(false)
 	return true
 }
 
@@ -480,7 +496,7 @@ func TestUnused(t *testing.T) {
 	mem := nbd.NewMemBackend()
 	mem.Add(nbd.ExportInfo{Size: 1 << 20, MultiConn: true})
 	cfg := k.config(5)
-	cfg.inUse = func(int) (string, bool) { return "", false }
+	k.unused = true
 	serve(t, k, mem, cfg, nil).end(t)
 	if k.attached(5) {
 		t.Error("it is still attached")
@@ -544,7 +560,7 @@ func TestDiskIsClosedAtTheEnd(t *testing.T) {
 			b := &slow{MemBackend: nbd.NewMemBackend(), closing: make(chan struct{})}
 			b.Add(nbd.ExportInfo{Size: 1 << 20, MultiConn: true})
 			cfg := k.config(0)
-			cfg.inUse = func(int) (string, bool) { return "", false }
+			k.unused = true
 			s := serve(t, k, b, cfg, nil)
 			if how == "told to stop" {
 				s.stop()
@@ -578,7 +594,7 @@ func TestAttachIsRefused(t *testing.T) {
 		t.Fatal(err)
 	}
 	cfg := k.config(0)
-	cfg.inUse = func(int) (string, bool) { return "", false }
+	k.unused = true
 	if _, err := Attach(t.Context(), refusing{k}, server, w, cfg); !errors.Is(err, syscall.EPERM) {
 		t.Errorf("attached: %v", err)
 	}
@@ -677,7 +693,7 @@ func TestKeep(t *testing.T) {
 	mem.Add(nbd.ExportInfo{Size: 1 << 20, MultiConn: true})
 	cfg := k.config(5)
 	cfg.Keep = true
-	cfg.inUse = func(int) (string, bool) { return "", false }
+	k.unused = true
 	serve(t, k, mem, cfg, nil).end(t)
 	if !k.attached(5) {
 		t.Error("it was detached")

@@ -10,8 +10,9 @@ import (
 
 // Passer has another process serve connections.
 type Passer interface {
-	// Pass returns false if the caller is to serve c. Otherwise it calls ended after c's end.
-	Pass(c *net.UnixConn, ended func()) bool
+	// Pass returns false if the caller is to serve c. Otherwise it calls ended after c's end,
+	// with nbd.Peer.Disconnected.
+	Pass(c *net.UnixConn, ended func(disconnected bool)) bool
 	// CloseRead ends the requests on the passed connections.
 	CloseRead()
 }
@@ -25,7 +26,7 @@ type Config struct {
 	BlockSize   uint64        // the device's sector, bytes: 512 (default) to 4096
 	IOTimeout   time.Duration // see Request; default 15 s
 	DeadTimeout time.Duration // see Request; default 10 min
-	OpenTimeout time.Duration // how long an attached device waits for its disk; default 30 s
+	OpenTimeout time.Duration // how long Attach waits for the disk, and for a free device; default 30 s
 	Keep        bool          // Leave does not detach a device that seems unused
 	Logger      *slog.Logger  // default: silent
 	Passer      Passer        // nil: the server gets all connections
@@ -36,8 +37,8 @@ type Config struct {
 	HoldDir string // default /run/sheep-nbd
 
 	// For tests.
-	root  string
-	inUse func(index int) (by string, used bool)
+	root      string
+	closeTime time.Duration
 }
 
 const (
@@ -63,6 +64,7 @@ func (c *Config) complete() error {
 	def(&c.IOTimeout, defaultIOTimeout)
 	def(&c.DeadTimeout, defaultDeadTimeout)
 	def(&c.OpenTimeout, defaultOpenTimeout)
+	def(&c.closeTime, closeTime)
 	if c.Connections == 0 {
 		c.Connections = 1
 	}

@@ -1,79 +1,25 @@
 package nbdkernel
 
 import (
+	"context"
+	"errors"
 	"fmt"
 	"io/fs"
+	"os"
+	"strings"
+	"syscall"
 	"time"
+
+	"github.com/sheepdog-go/sheepdog/internal/wait"
 )
 
-// quiet ends all connections without an error for the device's users. It takes no more requests,
-// answers those that it has, and closes the disk. The kernel keeps the rest.
-func (a *Attachment) quiet() error {
-	a.prune()
-	for _, c := range a.conns {
-		_ = c.CloseRead()
-	}
-	if a.cfg.Passer != nil {
-		a.cfg.Passer.CloseRead()
-	}
-	late := time.After(leaveTimeout)
-	for a.exports.count() > 0 {
-		select {
-		case <-a.exports.ended:
-		case <-late:
-			return fmt.Errorf("%s: pending requests did not finish, or the VDI did not close, within %v", DeviceName(a.index), leaveTimeout)
-		}
-	}
-	return nil
-}
-
-// Leave ends the service, as Run does when its ctx ends. A device in use stays for the next
-// process. Otherwise Leave detaches it, unless Config.Keep is set.
-func (a *Attachment) Leave() error {
-	if a.cfg.Keep {
-		return a.quiet()
-	}
-	by, used := a.cfg.inUse(a.index)
-	if !used {
-		if err := a.kernel.Disconnect(a.index); err != nil {
-			return fmt.Errorf("detach %s: %w", DeviceName(a.index), err)
-		}
-		a.gone = true
-		return a.quiet() // the next process finds the disk free
-	}
-	a.cfg.Logger.Warn("the device is in use and stays attached; its requests wait",
-		"device", DeviceName(a.index), "used-by", by, "wait", a.cfg.DeadTimeout,
-		"next", "start sheep-nbd -c again, or detach it with sheep-nbd -d")
-	return a.quiet()
-}
-
-// wakeTime is how long the requests that wait for a connection get to notice one.
-const wakeTime = 500 * time.Millisecond
-
-// Abandon has the requests of a device that no process serves fail within seconds, instead of after
-// its DeadTimeout. The device stays attached, so that no other disk appears under its name.
-//
-// A request that waits already keeps the timeout with which it began, until a connection wakes it.
-// So the kernel gets one that is never answered.
-func Abandon(k Kernel, d Device) error {
-	server, kernel, err := pair()
-	if err != nil {
-		return err
-	}
-	defer server.Close()
-	defer kernel.Close()
-	f, err := forKernel(kernel)
-	if err != nil {
-		return err
-	}
-	defer f.Close()
-	r := &Request{Size: d.Size, BlockSize: d.BlockSize, IOTimeout: time.Second, DeadTimeout: time.Second, Backend: d.Backend, Sockets: []int{int(f.Fd())}}
-	if err := k.Reconfigure(d.Index, r); err != nil {
-		return fmt.Errorf("shorten the timeouts of %s: %w", DeviceName(d.Index), err)
-	}
-	time.Sleep(wakeTime)
-	return nil
-}
+const (
+	closeTime    = 2 * time.Second  // for a program to close a device
+	udevTime     = 30 * time.Second // for udev, which also runs LVM and mdadm
+	goneTime     = 5 * time.Second  // for the kernel to free a device; udev may be out of sight
+	serverTime   = 30 * time.Second // for a server to flush and unlock its VDI
+	pollInterval = 50 * time.Millisecond
+)
 
 // notAttached is an fs.ErrNotExist in words of its own.
 type notAttached struct{ index int }
@@ -84,32 +30,163 @@ func (e notAttached) Error() string {
 
 func (e notAttached) Is(target error) bool { return target == fs.ErrNotExist }
 
-// goneTimeout is how long Detach waits until the kernel has let go of a device, so that it can be
-// attached again at once.
-const goneTimeout = 5 * time.Second
+// inUse is the refusal of a detach.
+type inUse struct {
+	index int
+	by    users
+}
 
-// Detach takes a device away from the kernel. If it is in use, that takes force: its users lose
-// what they have not written yet, and the device stays, without a disk, until they close it.
-func Detach(k Kernel, index int, force bool) error {
+func (e inUse) Error() string {
+	return fmt.Sprintf("detach %s: it is in use by %s; %s first (-f detaches it anyway)", DeviceName(e.index), e.by, e.by.wayOut())
+}
+
+// Detach takes a device away from the kernel, and waits until its partitions are gone and its
+// server has given the disk back. If it is in use, that takes force: its users lose what they have
+// not written yet, and the device stays, without a disk, until they close it. warn is told what
+// remains.
+func Detach(ctx context.Context, k Kernel, index int, force bool, warn func(string)) error {
 	v, err := openView("/")
 	if err != nil {
 		return err
 	}
 	defer v.close()
-	if _, attached := v.look(index); !attached {
+	return v.detachAndWait(ctx, k, index, force, warn)
+}
+
+func (v *view) detachAndWait(ctx context.Context, k Kernel, index int, force bool, warn func(string)) error {
+	d, attached := v.look(index)
+	if !attached {
 		return notAttached{index}
 	}
-	by, used := v.inUse(index)
-	if used && !force {
-		return fmt.Errorf("detach %s: it is in use by %s; unmount or close it first (-f detaches it anyway)", DeviceName(index), by)
+	server, _ := readHold(v.holdDir, index)
+	if err := v.detach(ctx, k, d, force, warn); err != nil {
+		return err
 	}
-	if err := k.Disconnect(index); err != nil {
-		return fmt.Errorf("detach %s: %w", DeviceName(index), err)
-	}
-	for end := time.Now().Add(goneTimeout); !used && time.Now().Before(end); time.Sleep(retryFirst) {
-		if _, attached := v.look(index); !attached {
+	for began := time.Now(); ; {
+		busy, _ := served(v.holdDir, index)
+		if now, _ := readHold(v.holdDir, index); now != server {
+			return nil
+		}
+		if !busy {
 			break
+		}
+		if time.Since(began) > serverTime || wait.Sleep(ctx, pollInterval) != nil {
+			warn(fmt.Sprintf("%s is detached, but %s has not flushed and unlocked its VDI yet; see `sheep status`", DeviceName(index), server))
+			return nil
+		}
+	}
+	if why := readFailure(v.holdDir, index); why != "" && strings.HasSuffix(server, " for "+d.Backend) {
+		warn(fmt.Sprintf("%s is detached, but its last writes may be lost: %s", DeviceName(index), why))
+	}
+	return nil
+}
+
+// detach disconnects a device, and waits until it is gone.
+func (v *view) detach(ctx context.Context, k Kernel, d Device, force bool, warn func(string)) (err error) {
+	name := DeviceName(d.Index)
+	var claim *os.File
+	if !force {
+		if claim, err = v.claim(ctx, d.Index); err != nil {
+			return err
+		}
+		// Writes to a device of ours that nobody serves would wait for the dead timeout.
+		if busy, _ := served(v.holdDir, d.Index); claim != nil && (busy || d.Backend == "") {
+			err = v.writeBack(ctx, d.Index)
+		}
+		if err != nil && errors.Is(err, ctx.Err()) {
+			claim.Close()
+			return inUse{d.Index, users{{name: "writes that Linux has cached"}}}
+		} else if err != nil {
+			warn(fmt.Sprintf("writes to %s have failed: %v", name, err))
+		}
+	}
+	err = v.disconnect(k, d)
+	claim.Close()
+	if err != nil {
+		return err
+	}
+	if by, gone := v.awaitGone(ctx, d, goneTime); !gone {
+		warn(fmt.Sprintf("%s is detached, but stays in use by %s; %s to free the device", name, by, by.wayOut()))
+	} else if len(v.partitions(blockName(d.Index))) > 0 {
+		select {
+		case <-v.rescan(d.Index):
+		case <-time.After(goneTime): // somebody has attached another disk
 		}
 	}
 	return nil
+}
+
+// disconnect marks the device first, so that its server finds the mark when its connections end.
+func (v *view) disconnect(k Kernel, d Device) error {
+	if now, attached := v.look(d.Index); !attached || now.Backend != d.Backend {
+		return nil // somebody else was faster
+	}
+	markDetached(v.holdDir, d)
+	if err := k.Disconnect(d.Index); err != nil {
+		if !d.Detached {
+			unmark(v.holdDir, d.Index)
+		}
+		return fmt.Errorf("detach %s: %w", DeviceName(d.Index), err)
+	}
+	return nil
+}
+
+// claim waits until a device has no users, and opens it exclusively: nothing can be mounted from it
+// or built on it then. The file is nil if the device does not answer. What cannot be found out
+// counts as a user.
+func (v *view) claim(ctx context.Context, index int) (*os.File, error) {
+	for p := newPatience(v.closeTime); ; {
+		by := v.users(index)
+		if len(by) == 0 {
+			f, err := v.open(blockName(index), syscall.O_EXCL)
+			switch {
+			case err == nil, errors.Is(err, os.ErrDeadlineExceeded), errors.Is(err, syscall.ENXIO):
+				return f, nil
+			case !errors.Is(err, syscall.EBUSY):
+				return nil, inUse{index, users{{name: fmt.Sprintf("something unknown (%v)", err)}}}
+			}
+		}
+		if !p.waitFor(ctx, by) {
+			return nil, inUse{index, by}
+		}
+	}
+}
+
+// awaitGone waits until the kernel has freed a device that was detached, or returns who keeps it.
+func (v *view) awaitGone(ctx context.Context, d Device, limit time.Duration) (by users, gone bool) {
+	there := func() bool {
+		now, attached := v.look(d.Index)
+		return attached && now.PID == d.PID && now.Backend == d.Backend
+	}
+	for p := newPatience(limit); there(); {
+		if by = v.users(d.Index); !p.waitFor(ctx, by) {
+			return by, !there()
+		}
+	}
+	return nil, true
+}
+
+// patience bounds a wait for the users of a device. Its limit begins again while udev has the
+// device.
+type patience struct {
+	limit       time.Duration
+	began, idle time.Time
+	looked      time.Time // when the last search for users began, which can take longer than limit
+}
+
+func newPatience(limit time.Duration) *patience {
+	now := time.Now()
+	return &patience{limit, now, now, now}
+}
+
+// waitFor pauses, or returns false if these users are not expected to leave.
+func (p *patience) waitFor(ctx context.Context, by users) bool {
+	if by.has(staysBriefly) && time.Since(p.began) < udevTime {
+		p.idle = time.Now()
+	}
+	if by.has(staysAlways) || p.looked.Sub(p.idle) >= p.limit || wait.Sleep(ctx, pollInterval) != nil {
+		return false
+	}
+	p.looked = time.Now()
+	return true
 }

@@ -15,9 +15,12 @@
 //	attach.go     a device's life
 //	sockets.go    connections between the server and the kernel
 //	resize.go     a disk that has another size
-//	detach.go     leaving a device, and taking it away
+//	leave.go      ending the service of a device
+//	detach.go     taking a device away
+//	node.go       opening a device: partitions and cached writes
+//	users.go      who uses a device
 //	watched.go    counting open disks
-//	view.go       what is attached, and whether somebody uses it
+//	view.go       what is attached
 //	hold.go       one process for each device
 //
 // # What happens when this process ends
@@ -33,6 +36,12 @@
 //     The cluster fences the dead process's session before the new one may write, so that no old
 //     write lands on top of a new one.
 //
+// # udev
+//
+// After each change of a device, udev opens it for a moment, and may activate LVM volumes or RAID
+// arrays on it. The kernel refuses to attach a device that is open, and frees a detached one only
+// at its last close. So attaching and detaching wait for udev, and name any other user.
+//
 // # A root on the device
 //
 // The process is started in an initial ramdisk then, and stays behind there when the root is
@@ -42,5 +51,6 @@
 //
 // # Goroutines
 //
-// None: Run runs on its caller's.
+// Run runs on its caller's. Each open of a device and each write of its cache has one of its own,
+// because these calls wait for the device's server and cannot be interrupted (node.go).
 package nbdkernel

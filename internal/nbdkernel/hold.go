@@ -16,6 +16,7 @@ import (
 //
 //	process 4711 for sheepdog:.../disk
 //	connections 4
+//	failed: flush ...    (only after an end with an error)
 //
 // It is in /run, so it lives no longer than the kernel that has the device.
 const holdDir = "/run/sheep-nbd"
@@ -26,6 +27,8 @@ type holder struct {
 
 	connections int // that the device was made with; 0: not known
 }
+
+var errServed = errors.New("it is already served")
 
 // hold takes the right.
 func hold(dir string, index int) (*holder, error) {
@@ -43,7 +46,7 @@ func hold(dir string, index int) (*holder, error) {
 			if who == "" {
 				who = "a process that is still starting"
 			}
-			return nil, fmt.Errorf("take %s: it is already served by %s", DeviceName(index), who)
+			return nil, fmt.Errorf("take %s: %w by %s", DeviceName(index), errServed, who)
 		}
 		return nil, fmt.Errorf("take %s: lock %s: %w", DeviceName(index), f.Name(), err)
 	}
@@ -62,6 +65,21 @@ func (h *holder) write(what string, connections int) error {
 	return nil
 }
 
+const failurePrefix = "\nfailed: "
+
+// fail notes why the process ends, for the one that has detached its device.
+func (h *holder) fail(why error) {
+	if info, err := h.f.Stat(); err == nil && info.Size() > 0 {
+		_, _ = h.f.WriteAt([]byte(failurePrefix+why.Error()), info.Size()-1) // it is logged, too
+	}
+}
+
+func readFailure(dir string, index int) string {
+	b, _ := os.ReadFile(holdFile(dir, index))
+	_, why, _ := strings.Cut(string(b), failurePrefix)
+	return strings.Join(strings.Fields(why), " ")
+}
+
 func readHold(dir string, index int) (who string, connections int) {
 	b, err := os.ReadFile(holdFile(dir, index))
 	if err != nil {
@@ -72,6 +90,27 @@ func readHold(dir string, index int) (who string, connections int) {
 		connections = 0
 	}
 	return who, connections
+}
+
+// The kernel does not show that a device was detached while somebody still has it open, and Linux
+// before 6.14 even accepts new sockets for it. So a file beside the lock says that. It names the
+// attachment, because programs that know nothing of the file attach the device again.
+func markFile(dir string, index int) string {
+	return filepath.Join(dir, fmt.Sprintf("nbd%d.detached", index))
+}
+
+func markText(d Device) string { return fmt.Sprintf("attached by %d to %s\n", d.PID, d.Backend) }
+
+// markDetached may fail without harm: the device's server also learns of it from the kernel.
+func markDetached(dir string, d Device) {
+	_ = os.WriteFile(markFile(dir, d.Index), []byte(markText(d)), 0o644)
+}
+
+func unmark(dir string, index int) { _ = os.Remove(markFile(dir, index)) }
+
+func markedDetached(dir string, d Device) bool {
+	text, _ := os.ReadFile(markFile(dir, d.Index))
+	return string(text) == markText(d)
 }
 
 // LockFile is the file that the process of a device has locked.

@@ -4,6 +4,7 @@ import (
 	"errors"
 	"fmt"
 	"io/fs"
+	"os"
 	"syscall"
 
 	"github.com/mdlayher/genetlink"
@@ -13,7 +14,7 @@ import (
 // Kernel is the kernel's side of NBD devices.
 type Kernel interface {
 	// Connect configures a device that has no configuration, a free one for a negative index, and
-	// says which one.
+	// says which one. It fails with EBUSY while anybody has that device open.
 	Connect(index int, r *Request) (int, error)
 	// Reconfigure gives a configured device new sockets in place of dead ones, and other values.
 	Reconfigure(index int, r *Request) error
@@ -26,6 +27,12 @@ type Kernel interface {
 // ErrNoModule says that the kernel has no NBD client at this moment.
 var ErrNoModule = errors.New("the kernel's nbd module is not loaded: `modprobe nbd` as root loads it, a line `nbd` in /etc/modules-load.d/nbd.conf " +
 	"does so at every boot (and the kernel must have been built with it)")
+
+// Loaded says whether the kernel has its NBD client.
+func Loaded() bool {
+	_, err := os.Stat("/sys/module/nbd")
+	return err == nil
+}
 
 // netlinkKernel talks to the true one.
 type netlinkKernel struct {
@@ -113,11 +120,8 @@ func kernelError(err error) error {
 	if !errors.As(err, &errno) {
 		return err
 	}
-	switch errno {
-	case syscall.EPERM:
+	if errno == syscall.EPERM {
 		return fmt.Errorf("%w: this needs root (CAP_SYS_ADMIN)", errno)
-	case syscall.EBUSY:
-		return fmt.Errorf("%w: the device is attached already, or no device is free (module parameter nbds_max)", errno)
 	}
 	return errno
 }

@@ -36,7 +36,7 @@ func (a *Attachment) renew(ctx context.Context, size uint64, resized <-chan uint
 			}
 			err = fmt.Errorf("it still opens with %d bytes", a.export.Size)
 		}
-		if _, attached := a.view.look(a.index); !attached {
+		if a.wasDetached() {
 			return errDetached
 		}
 		a.cfg.Logger.Info("the VDI was resized, but still opens with its old size", "device", DeviceName(a.index), "new", size, "err", err)

@@ -69,7 +69,7 @@ func hungUp(err error) bool {
 func (a *Attachment) serve(c *net.UnixConn) (passed bool) {
 	if p := a.cfg.Passer; p != nil {
 		a.exports.add(1)
-		if p.Pass(c, func() { a.exports.closed(nil) }) {
+		if p.Pass(c, func(disconnected bool) { a.exports.closed(disconnected, nil) }) {
 			return true
 		}
 		a.exports.add(-1)
@@ -95,6 +95,13 @@ func (a *Attachment) prune() {
 // errDetached says that somebody has detached the device.
 var errDetached = errors.New("detached")
 
+// wasDetached says that the device must get no new connections. While it is open, the kernel may
+// accept them, which would undo the detach.
+func (a *Attachment) wasDetached() bool {
+	d, attached := a.view.look(a.index)
+	return !attached || d.Detached || a.exports.disconnected.Load()
+}
+
 // join gives the kernel new sockets in place of dead ones. It tries until ctx ends. Meanwhile the
 // device's users wait.
 func (a *Attachment) join(ctx context.Context) error {
@@ -117,7 +124,7 @@ func (a *Attachment) join(ctx context.Context) error {
 
 // bring gives the kernel n new connections. It tells the kernel their size later (tell).
 func (a *Attachment) bring(n int) error {
-	if _, attached := a.view.look(a.index); !attached {
+	if a.wasDetached() {
 		return errDetached
 	}
 	socks, err := a.dial(n)
@@ -137,6 +144,9 @@ func (a *Attachment) bring(n int) error {
 }
 
 func (a *Attachment) reconfigure(socks []*os.File, size uint64) error {
+	if a.wasDetached() { // while the connections were made
+		return errDetached
+	}
 	err := a.kernel.Reconfigure(a.index, a.request(socks, size))
 	if errors.Is(err, syscall.EINVAL) || errors.Is(err, syscall.ENOENT) {
 		return errDetached // a device in service accepts what is asked here

@@ -10,10 +10,7 @@ import (
 	"slices"
 	"strconv"
 	"strings"
-	"syscall"
 	"time"
-
-	"golang.org/x/sys/unix"
 )
 
 // AnyDevice in ParseDevice: the kernel picks one.
@@ -43,6 +40,7 @@ type Device struct {
 	BlockSize uint64 // its sector, bytes
 	ReadOnly  bool
 	Backend   string // who may bring new sockets; "": the kernel does not know such a thing
+	Detached  bool   // it has no disk any more, and stays only until its last user closes it
 }
 
 // view is the kernel's directories /sys, /dev and /proc, held open. Paths would not do: a process
@@ -52,10 +50,12 @@ type Device struct {
 type view struct {
 	sys, proc *os.Root
 	dev       *os.File
+	holdDir   string
+	closeTime time.Duration // how long a program gets to close a device, before it counts as a user
 }
 
 func openView(root string) (*view, error) {
-	v := new(view)
+	v := &view{holdDir: holdDir, closeTime: closeTime}
 	var err [3]error
 	v.sys, err[0] = os.OpenRoot(filepath.Join(root, "sys"))
 	v.proc, err[1] = os.OpenRoot(filepath.Join(root, "proc"))
@@ -96,6 +96,12 @@ func (v *view) read(index int, name string) (string, error) {
 	return strings.TrimSpace(string(b)), err
 }
 
+// attribute reads a file of /sys, or returns "".
+func (v *view) attribute(name string) string {
+	b, _ := v.sys.ReadFile(name)
+	return strings.TrimSpace(string(b))
+}
+
 // look reads a device, and says whether it is attached.
 func (v *view) look(index int) (Device, bool) {
 	d := Device{Index: index}
@@ -114,6 +120,7 @@ func (v *view) look(index int) (Device, bool) {
 	}
 	ro, _ := v.read(index, "ro")
 	d.ReadOnly = ro == "1"
+	d.Detached = markedDetached(v.holdDir, d)
 	return d, true
 }
 
@@ -133,85 +140,8 @@ func (v *view) list() []Device {
 	return list
 }
 
-// inUse says who uses a device: a file system, swap, a mapping, or a process that has it open. What
-// cannot be found out counts as used.
-func (v *view) inUse(index int) (by string, used bool) {
-	holders, _ := fs.ReadDir(v.sys.FS(), "block/"+blockName(index)+"/holders")
-	if len(holders) > 0 {
-		return holders[0].Name(), true
-	}
-	switch err := v.claim(blockName(index)); {
-	case err == nil:
-	case errors.Is(err, syscall.EBUSY):
-		return "a mounted file system, swap, or another device", true
-	case errors.Is(err, syscall.ENXIO):
-		return "", false // nothing is attached
-	default:
-		return fmt.Sprintf("something unknown (%v)", err), true
-	}
-	if pid := v.whoHasOpen(DeviceName(index)); pid != 0 {
-		return fmt.Sprintf("process %d", pid), true
-	}
-	return v.partitionsInUse(index)
-}
-
-// claimTime is how long a claim may take. The kernel looks first whether somebody has the device;
-// who opens it first reads its partition table then, which takes as long as nobody serves it.
-const claimTime = time.Second
-
-// claim opens a device for ourselves alone, and lets it go: EBUSY if somebody has it.
-func (v *view) claim(name string) error {
-	result := make(chan error, 1)
-	go func() {
-		fd, err := unix.Openat(int(v.dev.Fd()), name, unix.O_RDONLY|unix.O_EXCL|unix.O_CLOEXEC|unix.O_NONBLOCK, 0)
-		if err == nil {
-			unix.Close(fd)
-		}
-		result <- err
-	}()
-	select {
-	case err := <-result:
-		return err
-	case <-time.After(claimTime):
-		return nil // nobody has it; the open ends when the device is served, or detached
-	}
-}
-
-func (v *view) partitionsInUse(index int) (by string, used bool) {
-	parts, _ := fs.Glob(v.sys.FS(), fmt.Sprintf("block/%s/%[1]sp*", blockName(index)))
-	for _, part := range parts {
-		if name := path.Base(part); errors.Is(v.claim(name), syscall.EBUSY) {
-			return "what uses /dev/" + name, true
-		}
-	}
-	return "", false
-}
-
-// whoHasOpen finds another process that has a device, or one of its partitions, open.
-func (v *view) whoHasOpen(name string) int {
-	for _, process := range v.procNames(".") {
-		pid, err := strconv.Atoi(process)
-		if err != nil || pid == os.Getpid() {
-			continue
-		}
-		for _, fd := range v.procNames(process + "/fd") {
-			target, _ := v.proc.Readlink(process + "/fd/" + fd)
-			if target == name || strings.HasPrefix(target, name+"p") {
-				return pid
-			}
-		}
-	}
-	return 0
-}
-
-// procNames lists a directory of /proc. fs.Glob is much slower: it looks at every file of every
-// process.
-func (v *view) procNames(dir string) []string {
-	f, err := v.proc.Open(dir)
-	if err != nil {
-		return nil // the process has ended
-	}
-	defer f.Close()
-	names, _ := f.Readdirnames(0)
-	return names
+// partitions lists the directories of a disk's partitions in /sys.
+func (v *view) partitions(disk string) []string {
+	dirs, _ := fs.Glob(v.sys.FS(), fmt.Sprintf("block/%s/%[1]sp*", disk))
+	return dirs
 }

@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/sheepdog-go/sheepdog/nbd"
@@ -24,6 +25,8 @@ type watched struct {
 	open   int
 	failed error         // of a disk that did not close well
 	ended  chan struct{} // has a value after a connection ended
+
+	disconnected atomic.Bool // the kernel has sent DISC, which it does only to detach the device
 }
 
 // Open implements nbd.Backend.
@@ -33,7 +36,8 @@ func (w *watched) Open(ctx context.Context, name string) (nbd.Device, nbd.Export
 		return nil, info, err
 	}
 	w.add(1)
-	return nbd.OnClose(d, w.closed), info, nil
+	peer, _ := nbd.PeerFromContext(ctx)
+	return nbd.OnClose(d, func(err error) { w.closed(peer.Disconnected(), err) }), info, nil
 }
 
 func (w *watched) add(n int) {
@@ -66,7 +70,10 @@ func (w *Watched) WaitClosed(most time.Duration) error {
 }
 
 // closed is told that a disk was closed, and how that went.
-func (w *watched) closed(err error) {
+func (w *watched) closed(disconnected bool, err error) {
+	if disconnected {
+		w.disconnected.Store(true)
+	}
 	w.mu.Lock()
 	w.failed = err // of the last one: it flushes for all
 	w.open--
