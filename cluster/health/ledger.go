@@ -1,6 +1,7 @@
 package health
 
 import (
+	"math"
 	"slices"
 
 	"github.com/sheepdog-go/sheepdog/cluster/state"
@@ -140,13 +141,30 @@ func (t *trial) setFillLimit(percent string) error {
 	if err := t.command(state.Command{Set: &state.Set{Key: "fill-limit", Value: percent}}); err != nil {
 		return err
 	}
-	inv := t.inventory()
-	for _, s := range t.reportedShortages() {
+	inv, l := t.inventory(), t.openLedger()
+	for _, s := range l.refused {
 		if inv.roomFor(s) >= float64(s.Bytes) {
+			l.credit(s)
 			t.endShortages(func(x Shortage) bool { return x.Node == s.Node && x.Class == s.Class })
 		}
 	}
+	t.closeLedger(l)
 	return nil
+}
+
+// credit makes up for refused groups that are smaller than the mean, with which they get booked.
+func (l *ledger) credit(s Shortage) {
+	mean := math.Inf(1)
+	for _, p := range l.m.LivePools() {
+		for _, bytes := range []float64{l.groupBytes(p), l.shardBytes(p)} {
+			if p.Class == s.Class && bytes > 0 {
+				mean = min(mean, bytes)
+			}
+		}
+	}
+	if d := l.emptiest(l.receivers(s.Node, s.Class), 0, false); d != nil && !math.IsInf(mean, 1) {
+		l.book(d, min(0, float64(s.Bytes)-mean*float64(s.Groups)))
+	}
 }
 
 // endShortages removes refusals from the reports, so that the trial places those copies again.

@@ -177,6 +177,7 @@ func TestTheFillLimitIsRaisedOnlyIfThatEndsTheRebuild(t *testing.T) {
 		{"the lowest limit that is enough", "default", 925, 8, "95"},
 		{"a fuller cluster", "default", 965, 10, "97"},
 		{"the group is larger than the mean", "default", 925, 60, "99"},
+		{"the group is smaller than the mean", "default", 953, 2, "95"},
 		{"no limit is enough", "default", 995, 10, ""},
 		{"a limit below the default", "70", 800, 8, "90"},
 		{"the highest limit", "99", 995, 10, ""},
