@@ -1,3 +1,3 @@
 # shellcheck shell=bash
-installed 3
+installed 3 --pgs 64
 settles "sheep status"
