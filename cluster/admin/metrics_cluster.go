@@ -9,7 +9,7 @@ import (
 var (
 	descNodes   = prometheus.NewDesc("sheepdog_nodes", "Nodes of the cluster by state, as this node knows.", []string{"state"}, nil)
 	descLed     = prometheus.NewDesc("sheepdog_raft_has_leader", "1 while this node knows a raft leader. Without one, the cluster map cannot change and leases expire.", nil, nil)
-	descIs      = prometheus.NewDesc("sheepdog_condition", "1 for the condition that the cluster is in, as this node sees it; docs/reference/alerts.md lists them.", []string{"condition"}, nil)
+	descIs      = prometheus.NewDesc("sheepdog_condition", "1 for the condition that the cluster is in, as this node sees it; docs/reference/findings.md lists them.", []string{"condition"}, nil)
 	descDeleted = prometheus.NewDesc("sheepdog_deleted", "Deleted VDIs and snapshots that still use space: freeing, their data is being freed; read, clients still read them.", []string{"state"}, nil)
 	descRescues = prometheus.NewDesc("sheepdog_rescues", "How often the cluster has continued from its survivors after losing its quorum.", nil, nil)
 	descSeconds = prometheus.NewDesc("sheepdog_recovery_seconds", "Seconds until all nodes are up to date, at the current rate; -1: unknown.", nil, nil)

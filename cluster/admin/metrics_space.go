@@ -22,7 +22,7 @@ var (
 	descRebuildMissing  = prometheus.NewDesc("sheepdog_rebuild_missing_bytes", "Space that the other nodes would lack for rebuilding the largest one.", nil, nil)
 	descRebuildPossible = prometheus.NewDesc("sheepdog_rebuild_possible", "1 if other nodes could take over all copies of the largest one.", nil, nil)
 	descSurvives        = prometheus.NewDesc("sheepdog_survives", "1 if guests would continue after the loss of any one drive, node or zone.", []string{"loss"}, nil)
-	descFinding         = prometheus.NewDesc("sheepdog_finding", "1 for each finding of the cluster; docs/operate/troubleshooting.md lists the codes.", []string{"code", "severity", "subject", "subject_name"}, nil)
+	descFinding         = prometheus.NewDesc("sheepdog_finding", "1 for each finding of the cluster; docs/reference/findings.md lists the codes.", []string{"code", "severity", "subject", "subject_name"}, nil)
 	descAcknowledged    = prometheus.NewDesc("sheepdog_finding_acknowledged", "1 for each finding that is acknowledged. The label own is true if it is about this node or one of its drives.", []string{"code", "severity", "subject", "subject_name", "own"}, nil)
 	descDriveSlow       = prometheus.NewDesc("sheepdog_disk_slow", "1 while the drive is much slower than its peers, or keeps failing reads.", []string{"disk"}, nil)
 	descDriveLatency    = prometheus.NewDesc("sheepdog_disk_latency_seconds", "Recent duration of one sync or read of the drive.", []string{"disk", "call"}, nil)

@@ -16,21 +16,21 @@ func readFromRoot(t *testing.T, path string) string {
 	return string(b)
 }
 
-func TestEveryCodeHasATroubleshootingEntry(t *testing.T) {
+func TestEveryCodeIsDocumented(t *testing.T) {
 	listed := map[Code]bool{}
-	for _, table := range regexp.MustCompile(`(?m)^\| code \|.*\n(\|.*\n)+`).FindAllString(readFromRoot(t, "docs/operate/troubleshooting.md"), -1) {
+	for _, table := range regexp.MustCompile(`(?m)^\| code \| meaning \|.*\n(\|.*\n)+`).FindAllString(readFromRoot(t, "docs/reference/findings.md"), -1) {
 		for _, row := range regexp.MustCompile("(?m)^\\| `([a-z-]+)` \\|").FindAllStringSubmatch(table, -1) {
 			listed[Code(row[1])] = true
 		}
 	}
 	for _, k := range Kinds {
 		if !listed[k.Code] {
-			t.Errorf("docs/operate/troubleshooting.md needs a row for `%s`", k.Code)
+			t.Errorf("docs/reference/findings.md needs a row for `%s`", k.Code)
 		}
 		delete(listed, k.Code)
 	}
 	for code := range listed {
-		t.Errorf("docs/operate/troubleshooting.md has a row for `%s`, which is not a code", code)
+		t.Errorf("docs/reference/findings.md has a row for `%s`, which is not a code", code)
 	}
 }
 

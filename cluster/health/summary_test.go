@@ -3,6 +3,7 @@ package health_test
 import (
 	"fmt"
 	"os"
+	"regexp"
 	"strings"
 	"testing"
 
@@ -79,7 +80,7 @@ func TestConditions(t *testing.T) {
 		}
 		seen[c.is] = true
 	}
-	page, err := os.ReadFile("../../docs/reference/alerts.md")
+	page, err := os.ReadFile("../../docs/reference/findings.md")
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -87,8 +88,8 @@ func TestConditions(t *testing.T) {
 		if !seen[is] {
 			t.Errorf("%s was not tried", is)
 		}
-		if !strings.Contains(string(page), "| `"+string(is)+"` |") {
-			t.Errorf("alerts.md has no row for %s", is)
+		if is != manage.Running && !regexp.MustCompile("(?m)`"+string(is)+"`[^|]*\\|$").Match(page) {
+			t.Errorf("findings.md lacks %s in its column of conditions", is)
 		}
 	}
 }

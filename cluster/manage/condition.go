@@ -2,7 +2,7 @@ package manage
 
 // Condition is one of the states that an operator can meet. `cluster info`, the health check, the
 // metric sheepdog_condition and the log all tell the one that health.View.Summary finds. Each has a
-// row in docs/reference/alerts.md.
+// row in docs/reference/findings.md.
 type Condition string
 
 const (

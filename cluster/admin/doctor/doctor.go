@@ -2,7 +2,8 @@
 //
 // A [Doctor] probes the machines and the network, and [Judge] compares the measurements with the
 // limits. What needs no probe is a finding of package health, which the checks only relay. To add a
-// check, write a method of examiner, and add it to the table checks and to docs/operate/doctor.md.
+// check, write a method of examiner, and add it to the table checks and to
+// docs/reference/monitoring.md.
 package doctor
 
 import (

@@ -14,13 +14,13 @@ import (
 // The tests of package admin provoke the checks in running clusters.
 
 func TestEveryCheckIsDocumented(t *testing.T) {
-	page, err := os.ReadFile("../../../docs/operate/doctor.md")
+	page, err := os.ReadFile("../../../docs/reference/monitoring.md")
 	if err != nil {
 		t.Fatal(err)
 	}
 	for _, name := range Names() {
 		if !strings.Contains(string(page), "\n| `"+name+"` |") {
-			t.Errorf("doctor.md has no row for %s", name)
+			t.Errorf("monitoring.md has no row for %s", name)
 		}
 	}
 }

@@ -1,0 +1,6 @@
+# shellcheck shell=bash disable=SC2154
+installed 3 --pgs 64
+sheep vdi create vm1 20G
+before 'sheep cluster acknowledge node-down' "kill -9 ${node_pid[3]}"
+settles 'sheep cluster acknowledge node-down'
+fails "sheep cluster doctor"

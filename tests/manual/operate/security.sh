@@ -1,0 +1,3 @@
+# shellcheck shell=bash
+installed 3 --pgs 64
+sheep vdi create vm1 20G
