@@ -16,19 +16,19 @@ const (
 	ruleList       = "docs/design/rules.md"
 	updateRuleList = "UPDATE_DOCS=1 go test ./tests/repo -run RuleList"
 	ruleListHead   = "# Rules\n\n" +
-		"The code and the tests cite the rules of the design by their codes. This page has the first sentence\n" +
-		"of each rule, and its link leads to the rest. `git grep -w R17` finds the code that keeps a rule.\n" +
-		"A \"rule\" without a letter is one of the store, so R34 and rule 34 are different rules.\n\n" +
-		"This page is generated. After you have changed a rule, run:\n\n    " + updateRuleList + "\n"
+		"The code and the tests cite the rules of the design by their codes. This table says which page\n" +
+		"defines them. `git grep -w R17` finds the code that keeps a rule, and\n" +
+		"[tests/RULES.md](../../tests/RULES.md) names the tests. A \"rule\" without a letter is one of the\n" +
+		"store, so R34 and rule 34 are different rules.\n\n" +
+		"This page is generated. After you have added a rule, run:\n\n    " + updateRuleList + "\n\n" +
+		"| prefix | page, and the numbers on it |\n| --- | --- |\n"
 )
 
 // designRule is one rule, as its page defines it.
 type designRule struct {
-	series         string // "R", "rule " or "invariant "
-	number         int
-	link, sentence string
-	title          string // of its page
-	at             int    // on its page
+	series      string // "R", "rule " or "invariant "
+	number      int
+	page, title string
 }
 
 func (r designRule) code() string { return r.series + strconv.Itoa(r.number) }
@@ -42,39 +42,22 @@ var ruleForms = []*regexp.Regexp{
 	regexp.MustCompile(`(?m)^(?:\| )?(?:<a id="\w+"></a>)?\*\*([A-Z]{1,2})(\d+)\.(?:\*\*)? `),
 }
 
-var (
-	sentenceEnd  = regexp.MustCompile(`[.:]\**(\n\n| \|)|\.\**\s| \||\n\n|$`)
-	markdownLink = regexp.MustCompile(`\[([^\]]*)\]\([^)]*\)`)
-	headingLine  = regexp.MustCompile(`(?m)^#+ .+$`)
-)
-
-func firstSentence(text string) string {
-	text = text[:sentenceEnd.FindStringIndex(text)[0]]
-	text = markdownLink.ReplaceAllString(strings.ReplaceAll(text, "**", ""), "$1")
-	return strings.Join(strings.Fields(text), " ") + "."
-}
-
-// rulesOf links a rule without an anchor of its own to the heading above it. Only the first match
-// defines a rule: a later table may list its tests.
+// rulesOf returns each rule of a page once, also if a later table names it again.
 func rulesOf(name, page string) (list []designRule) {
-	own := anchors(page)
+	title, _, _ := strings.Cut(strings.TrimPrefix(page, "# "), "\n")
 	for _, form := range ruleForms {
-		for _, at := range form.FindAllStringSubmatchIndex(page, -1) {
-			above := headingLine.FindAllString(page[:at[1]], -1)
-			r := designRule{series: page[at[2]:at[3]], sentence: firstSentence(page[at[1]:]), title: above[0][2:]}
-			if r.number, _ = strconv.Atoi(page[at[4]:at[5]]); len(r.series) > 2 {
+		for _, m := range form.FindAllStringSubmatch(page, -1) {
+			r := designRule{series: m[1], page: name, title: title}
+			if len(r.series) > 2 {
 				r.series = strings.ToLower(strings.TrimSpace(r.series)) + " "
 			}
-			anchor := strings.ToLower(strings.ReplaceAll(r.code(), " ", "-"))
-			if !slices.Contains(own, anchor) {
-				anchor = anchors(above[len(above)-1])[0]
+			r.number, _ = strconv.Atoi(m[2])
+			if !slices.Contains(list, r) {
+				list = append(list, r)
 			}
-			r.link, r.at = name+"#"+anchor, at[0]
-			list = append(list, r)
 		}
 	}
-	slices.SortFunc(list, func(a, b designRule) int { return cmp.Or(strings.Compare(a.code(), b.code()), a.at-b.at) })
-	return slices.CompactFunc(list, func(a, b designRule) bool { return a.code() == b.code() })
+	return list
 }
 
 // designRules returns all rules, ordered by their codes.
@@ -93,20 +76,42 @@ func designRules(t *testing.T) (all []designRule) {
 	return all
 }
 
+// pagesOf links to the pages of one series, each with the ranges of its numbers.
+func pagesOf(series []designRule) string {
+	var links []string
+	ranges := map[string][]string{}
+	for len(series) > 0 {
+		first, n := series[0], 1
+		for n < len(series) && series[n].page == first.page {
+			n++
+		}
+		link, numbers := fmt.Sprintf("[%s](%s)", first.title, first.page), strconv.Itoa(first.number)
+		if n > 1 {
+			numbers += fmt.Sprint(" to ", series[n-1].number)
+		}
+		if ranges[link] == nil {
+			links = append(links, link)
+		}
+		ranges[link], series = append(ranges[link], numbers), series[n:]
+	}
+	for i, link := range links {
+		links[i] += ": " + strings.Join(ranges[link], ", ")
+	}
+	return strings.Join(links, "; ")
+}
+
 func TestRuleListIsCurrent(t *testing.T) {
 	var want strings.Builder
 	want.WriteString(ruleListHead)
-	var last designRule
-	for _, r := range designRules(t) {
-		if r.series != last.series {
-			fmt.Fprintf(&want, "\n## %s (%s)\n\n| code | rule |\n| --- | --- |\n", r.title, strings.TrimSpace(r.series))
-			last.number = 0
+	for rules := designRules(t); len(rules) > 0; {
+		n := 0
+		for ; n < len(rules) && rules[n].series == rules[0].series; n++ {
+			if r := rules[n]; r.number != n+1 {
+				t.Fatalf("%s in %s follows number %d: a rule is defined twice, or in none of ruleForms", r.code(), r.page, n)
+			}
 		}
-		if r.number != last.number+1 {
-			t.Errorf("%s in %s follows number %d: a rule is defined twice, or in none of ruleForms", r.code(), r.link, last.number)
-		}
-		fmt.Fprintf(&want, "| [%s](%s) | %s |\n", r.code(), r.link, r.sentence)
-		last = r
+		fmt.Fprintf(&want, "| %s | %s |\n", strings.TrimSpace(rules[0].series), pagesOf(rules[:n]))
+		rules = rules[n:]
 	}
 	if os.Getenv("UPDATE_DOCS") != "" {
 		if err := os.WriteFile(ruleList, []byte(want.String()), 0o644); err != nil {
