@@ -71,7 +71,7 @@ shape() {
     s/\b[0-9a-f]{8}(-[0-9a-f]{4}){3}-[0-9a-f]{12}\b|\b[0-9a-f]{6,}\b/#/g
     s/[0-9]+(\.[0-9]+)?/#/g
     s/#([hm]#)+/#/g
-    s/# ?([KMGTP]i?B|B|bytes?|ms|s|seconds?|m|min|minutes?|h|hours?|d|days?)\b/#/g
+    s/# ?([KMGTP]i?B|B|bytes?|ms|s|seconds?|m|min|minutes?|h|hours?|d|days?)([^-_[:alnum:]]|$)/#\2/g
     s/^ //; s/ $//'
 }
 
