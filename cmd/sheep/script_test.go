@@ -194,9 +194,9 @@ func openSession(ts *testscript.TestScript, _ bool, args []string) {
 	ts.Check(r.Err())
 }
 
-// read NAME SNAP OWNER: a client opens a VDI, or a snapshot, for reading.
+// read NAME SNAP OWNER [pins]: a client opens a VDI, or a snapshot, for reading.
 func readSession(ts *testscript.TestScript, _ bool, args []string) {
-	r := fake(ts).Apply(&state.Command{OpenRead: &state.OpenRead{Name: args[0], Snap: args[1], Client: "client-" + args[2], Holder: state.Member{Node: state.NoNode}, Owner: args[2]}})
+	r := fake(ts).Apply(&state.Command{OpenRead: &state.OpenRead{Name: args[0], Snap: args[1], Client: "client-" + args[2], Holder: state.Member{Node: state.NoNode}, Owner: args[2], Pins: len(args) > 3}})
 	ts.Check(r.Err())
 }
 
