@@ -56,6 +56,21 @@ func TestG12PinsPreventOnlyReplacements(t *testing.T) {
 	}
 }
 
+// TestGuestsRefusalNamesTheUnlock: the guest may have ejected the disk, or lost its block job.
+func TestGuestsRefusalNamesTheUnlock(t *testing.T) {
+	write := openBy(theDisk, "guest")
+	write.OpenSess.Guest = "qemu 7 on a"
+	for _, open := range []Command{readBy("guest", theDisk, "", true), write} {
+		s := newDiskSite(t, "a", 9)
+		s.bare()
+		s.must(open)
+		remove := Command{DeleteVDI: &DeleteVDI{Name: theDisk}}
+		refused(t, s.m, remove, Busy, "`sheep vdi lock unlock "+theDisk+"`")
+		s.must(Command{Unlock: &Unlock{Name: theDisk}})
+		s.must(remove)
+	}
+}
+
 func TestG12StandbyIsNotPinned(t *testing.T) {
 	_, b := mirrorPair(t)
 	b.must(Command{Raise: &Raise{Level: 9, Members: []Member{{0, 1}}}})
