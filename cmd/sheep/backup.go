@@ -95,6 +95,7 @@ func (s *shell) backupRun(c *cli.Context) error {
 	var stop func()
 	c.Context, stop = flow.Watch(c.Context) // a stuck run would keep the timer from starting another
 	defer stop()
+	room := "" // how to free the space of other clusters
 	err = s.withClient(c, func(ctx context.Context, cl *client.Client, propose proposer) error {
 		var rows []backupRow
 		disks, missing := archive.Select(cl.Map(), names)
@@ -108,6 +109,7 @@ func (s *shell) backupRun(c *cli.Context) error {
 			if rows, err = s.backupDisks(ctx, style(c), run, disks); style(c) == output.JSON {
 				output.Value(s.out, rows)
 			}
+			room = archive.RoomRemedy(ctx, t, backup.ClusterOf(cl.Map().Cluster), err)
 			return err
 		})
 		s.reportOutcome(ctx, cl.Map(), propose, outcomeOf(ctx, c.Args().Slice(), disks, rows, err))
@@ -119,7 +121,7 @@ func (s *shell) backupRun(c *cli.Context) error {
 	if err != nil && context.Cause(c.Context) == flow.ErrStuck {
 		err = fmt.Errorf("%w; %s, and the next run continues", flow.ErrStuck, backupRemedy(flow.ErrStuck))
 	} else if next := backupRemedy(err); next != "" {
-		err = fmt.Errorf("%w; %s", err, next)
+		err = fmt.Errorf("%w; %s%s", err, next, room)
 	}
 	if e, ok := errors.AsType[*state.Error](err); ok && e.Code == state.Denied && strings.HasPrefix(to, clusterScheme) {
 		err = fmt.Errorf("%w; the other cluster takes its token from SHEEP_TARGET_TOKEN", err)

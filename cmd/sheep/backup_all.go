@@ -160,8 +160,8 @@ func (r *restoreReport) conclusion(others bool) string {
 }
 
 func planAdvice(plan *archive.Plan, err error) error {
-	if _, ok := errors.AsType[*archive.ClustersError](err); ok {
-		return fmt.Errorf("%w; choose one with --cluster ID", err)
+	if e, ok := errors.AsType[*archive.ClustersError](err); ok {
+		return fmt.Errorf("%w; choose one with --cluster ID%s", err, e.Remedy)
 	}
 	if !errors.Is(err, archive.ErrAllDeleted) {
 		return err

@@ -5,7 +5,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"io/fs"
 	"os"
 	"path/filepath"
 	"strings"
@@ -161,101 +160,5 @@ func checkBucketOptions(c *cli.Context, target string) error {
 	case archive.LayoutOf(target) == archive.StreamLayout:
 		return usagef("%s: %v: omit --%s and %s, or start a new archive under another path", c.Command.HelpName, bucket.ErrNotEncrypted, archiveKeyOption, archiveKeyVariable)
 	}
-	return nil
-}
-
-func (s *shell) backupDeleteCommand() *command {
-	return &command{Command: cli.Command{Name: "delete", Usage: "delete a VDI's backups from a directory or S3", Action: s.backupDelete,
-		Description: "Deleted backups are lost permanently. Runs do not need damaged backups to be deleted, and their intact parts can still be served.",
-		Flags: withAsk(withArchive(&cli.StringFlag{Name: "at", DefaultText: "all", Usage: "delete only the backup of exactly this `TIME`"},
-			&cli.BoolFlag{Name: "damaged", Usage: "delete only backups that are known to be damaged or missing; without NAME, data that belongs to no backup"},
-			&cli.BoolFlag{Name: "held", Usage: "also delete backups that are being read; a restore with --now loses its missing data"}, forceFlag)...)},
-		Args:     []argument{archiveArg, optional(archivedArg)},
-		Examples: []string{"sheep backup delete s3://backups/sheep db-old"}}
-}
-
-func (s *shell) backupDelete(c *cli.Context) error {
-	target, name := c.Args().Get(0), c.Args().Get(1)
-	at, err := moment(c)
-	switch {
-	case err != nil:
-		return usagef("%s: %v", c.Command.HelpName, err)
-	case c.NArg() == 1 && c.Bool("damaged") && !c.IsSet("at") && inBucketLayout(target):
-		return s.deleteOrphans(c, target)
-	case c.NArg() == 1:
-		return arguments(c, "TARGET", "NAME")
-	case name == "":
-		return usagef("%s: NAME must not be empty", c.Command.HelpName)
-	}
-	a, err := s.readArchive(c, target)
-	if err != nil {
-		return err
-	}
-	key, err := archive.OnlyFolder(a, name)
-	if err != nil {
-		return fmt.Errorf("Failed to delete from %s: %w", target, err)
-	}
-	noun, oneTime, onlyDamaged := "backup", c.IsSet("at"), c.Bool("damaged")
-	if onlyDamaged {
-		noun = "damaged backup"
-	}
-	what, none := "all "+noun+"s", "no "+noun
-	if oneTime {
-		what, none = "the "+noun+" of "+at.UTC().Format(archive.Stamp), none+" of exactly that time"
-	}
-	selected := func(taken time.Time, damaged bool) bool {
-		return (!oneTime || at.Equal(taken)) && (!onlyDamaged || damaged)
-	}
-	question := fmt.Sprintf("This permanently deletes %s in the folder %s/ of %s.", what, key, target)
-	const unasked = "the cluster cannot tell which backups its restores need"
-	m := s.mapIfAny(c, unasked)
-	a.(archive.Deleter).SetHolds(archive.HoldOptions{Cluster: m})
-	switch err := a.(archive.Deleter).CheckUnheld(c.Context, key, selected); {
-	case errors.Is(err, archive.ErrHeld) && c.Bool("held"):
-		question += " A restore that still needs them can never be completed."
-	case err != nil:
-		return fmt.Errorf("Failed to delete from %s: %w", target, accessOf(c).Direct(err))
-	}
-	if err := s.confirm(c, question); err != nil {
-		return err
-	}
-	err = s.writeArchive(c, target, false, func(t archive.Target) error {
-		b := t.(archive.Deleter)
-		if m != nil {
-			m = s.mapIfAny(c, unasked) // again: a restore may have begun during the question
-		}
-		b.SetHolds(archive.HoldOptions{IgnoreHolds: c.Bool("held"), Cluster: m})
-		deleted, locked, err := b.Delete(c.Context, key, selected)
-		switch {
-		case err != nil:
-			return err
-		case locked > 0:
-			return fmt.Errorf("deleted %s; object lock still protects %d", backups(deleted), locked)
-		case deleted == 0:
-			return fmt.Errorf("%s has %s: %w", name, none, fs.ErrNotExist)
-		}
-		s.printf("Deleted %s\n", backups(deleted))
-		return nil
-	})
-	if err != nil {
-		return fmt.Errorf("Failed to delete from %s: %w", target, accessOf(c).Direct(err))
-	}
-	return nil
-}
-
-func (s *shell) deleteOrphans(c *cli.Context, target string) error {
-	if err := s.confirm(c, fmt.Sprintf("This permanently deletes the data in %s that belongs to no listed backup.", target)); err != nil {
-		return err
-	}
-	var bytes int64
-	b, err := s.openBucket(c, target, bucket.Modify)
-	if err == nil {
-		bytes, err = b.RemoveOrphans(c.Context)
-		err = cmp.Or(err, b.Close(c.Context))
-	}
-	if err != nil {
-		return fmt.Errorf("Failed to delete from %s: %w", target, err)
-	}
-	s.printf("Gave up %s of data\n", units.Human(uint64(bytes)))
 	return nil
 }

@@ -2,7 +2,6 @@ package archive
 
 import (
 	"context"
-	"fmt"
 	"io"
 	"time"
 
@@ -77,7 +76,7 @@ func chooseIn(all []*Folder, name string, at time.Time, cluster string) (*Folder
 	}
 	if err == nil && cluster != "" && p.Cluster() != cluster && stamp(p.Head.Taken) != stamp(at) {
 		if own := ownNamesake(all, name, at, cluster); own != nil {
-			return nil, nil, fmt.Errorf("several VDIs have had this name: in its place, name the folder %s for that of cluster %s, or the folder %s",
+			return nil, nil, questionf("several VDIs have had this name: in its place, name the folder %s for that of cluster %s, or the folder %s",
 				backup.Quote(f.Key+"/"), p.Cluster(), backup.Quote(own.Key+"/"))
 		}
 	}

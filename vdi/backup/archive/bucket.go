@@ -9,7 +9,6 @@ import (
 	"maps"
 	"slices"
 	"strings"
-	"time"
 
 	"github.com/sheepdog-go/sheepdog/vdi/backup"
 	"github.com/sheepdog-go/sheepdog/vdi/backup/bucket"
@@ -277,19 +276,19 @@ func (a *Bucket) mark(ctx context.Context, v *Subject, p *Point) (string, error)
 	return command, a.b.Keep(ctx, a.stored(p))
 }
 
-// Delete removes backups of a folder, whether or not they can be restored, and frees their space.
+// delete removes backups of a folder, whether or not they can be restored, and frees their space.
 // It calls selected for each. It returns how many it deleted, and how many are locked.
 // Of a parent that readable backups build on, it deletes only damaged copies beside a good one.
-func (a *Bucket) Delete(ctx context.Context, key string, selected func(taken time.Time, damaged bool) bool) (deleted, locked int, err error) {
+func (a *Bucket) delete(ctx context.Context, key string, selected selector) (deleted, locked int, err error) {
 	if !a.IgnoreHolds {
-		if err := a.CheckUnheld(ctx, key, selected); err != nil {
+		if err := a.checkUnheld(ctx, key, selected); err != nil {
 			return 0, 0, err
 		}
 	}
 	points := a.b.Folder(key)
 	good := func(p *bucket.Point) bool { return p.Err == nil && !p.Unfinished }
 	hasGood := slices.ContainsFunc(points, good)
-	points = slices.DeleteFunc(points, func(p *bucket.Point) bool { return !selected(p.Taken(), errors.Is(p.Err, backup.ErrDamaged)) })
+	points = slices.DeleteFunc(points, func(p *bucket.Point) bool { return !selected(p.Head, p.Taken(), errors.Is(p.Err, backup.ErrDamaged)) })
 	if users := a.usersOf(key); len(users) > 0 {
 		if points = slices.DeleteFunc(points, good); !hasGood || len(points) == 0 {
 			return 0, 0, neededParent(users)

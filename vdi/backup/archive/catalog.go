@@ -134,7 +134,6 @@ func (r *Run) updateCatalog(ctx context.Context, a Source, m *state.Map, all []*
 	next.Keep = r.archiveRule(m, old.Keep, inheritedRule(m, catalogs, all), jobs)
 	rules := recordedRules(catalogs)
 	for _, j := range jobs {
-		j.catalogs = catalogs
 		r.chooseRule(j, all, rules, next.Keep)
 	}
 	if next.VDIs = old.entries(m, jobs, now); viewer == "" {

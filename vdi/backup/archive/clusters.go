@@ -18,15 +18,9 @@ import (
 //   - A restore does not choose between two clusters that have continued a VDI (forks.go).
 //   - Nor does it take another cluster's VDI for one that its own has deleted or renamed.
 
-const (
-	// activeFor is how long after its last backup a cluster counts as active.
-	activeFor = 32 * 24 * time.Hour
-	// silenceMin is how long a cluster must have made no backup before it can count as replaced.
-	silenceMin = 48 * time.Hour
-	// weekendMax bounds what older gaps between its backups add to that.
-	// Longer ones come from thinning.
-	weekendMax = 4 * 24 * time.Hour
-)
+// activeFor is how long after its last backup a cluster counts as active. No shorter silence tells
+// a disaster from a holiday, so only a person ends it sooner (clusterdelete.go).
+const activeFor = 32 * 24 * time.Hour
 
 // Cluster is the ID of the cluster that made the backup.
 func (p *Point) Cluster() string { return backup.ClusterOf(p.Head.Origin) }
@@ -69,38 +63,6 @@ func (f *Folder) forkedFrom(cluster string) *backup.Head {
 	return nil
 }
 
-// replaced reports whether the job's VDI seems to have taken the place of another cluster's: that
-// cluster has made no backup since the VDI's first one, and has missed two of its usual runs. That
-// is never so in the VDI's first run.
-func (j *job) replaced(cluster string, points []*Point) bool {
-	ids, last := j.identities(), j.clusters[cluster]
-	first := slices.IndexFunc(j.points, func(p *Point) bool {
-		return p.Cluster() == backup.ClusterOf(j.m.Cluster) && (p.Head.VDI == "" || slices.Contains(ids, p.Head.VDI))
-	})
-	theirs := slices.DeleteFunc(slices.Clone(points), func(p *Point) bool { return p.Cluster() != cluster })
-	silence := silenceMin
-	for i := 1; i < len(theirs); i++ {
-		twice := 2 * theirs[i].Head.Taken.Sub(theirs[i-1].Head.Taken)
-		if i < len(theirs)-2 { // two gaps count in full, since the last backup may have been made by hand
-			twice = min(twice, weekendMax)
-		}
-		silence = max(silence, twice)
-	}
-	return first >= 0 && last.Before(j.points[first].Head.Taken) && time.Since(last) > silence
-}
-
-// ruleFor returns the rule that protects the backups of another active cluster, whose last one is
-// given. It keeps all of them, unless the cluster was replaced. Then it is that cluster's own rule,
-// so that the shorter rule of a drill never applies.
-func (j *job) ruleFor(last *Point, points []*Point) retain.Rule {
-	if c := j.catalogs[catalogsOf(last.Cluster())]; c != nil && j.replaced(last.Cluster(), points) {
-		if e := c.finder()(&Item{Name: j.Name, head: last.Head}); e != nil {
-			return ruleOf(e.Keep.Rule)
-		}
-	}
-	return retain.Rule{}
-}
-
 func keptBy(rule retain.Rule, points []*Point) map[*Point]bool {
 	times, kept := make([]time.Time, len(points)), map[*Point]bool{}
 	for i, p := range points {
@@ -112,26 +74,20 @@ func keptBy(rule retain.Rule, points []*Point) map[*Point]bool {
 	return kept
 }
 
-// applyRule returns which of a VDI's backups stay, and how many of these only for the sake of other
-// active clusters. Their backups displace none of this cluster's. The backup from which another
-// cluster first took over always stays, because it shows who came first.
-func (r *Run) applyRule(j *job, points []*Point) (keep []bool, spared int) {
-	here, rule := backup.ClusterOf(j.m.Cluster), r.rule(j.keep.Rule)
-	other := func(p *Point) bool { return p.Cluster() != here && time.Since(j.clusters[p.Cluster()]) < activeFor }
+// applyRule returns which of a VDI's backups stay in a run of the cluster here, and those that stay
+// only for the sake of other active clusters. Their backups displace none of this cluster's. The
+// backup from which another cluster first took over always stays, because it shows who came first.
+// last is as from lastBackups.
+func applyRule(rule retain.Rule, points []*Point, here string, last map[string]time.Time) (keep []bool, spared []*Point) {
+	other := func(p *Point) bool { return p.Cluster() != here && time.Since(last[p.Cluster()]) < activeFor }
 	own, together := keptBy(rule, slices.DeleteFunc(slices.Clone(points), other)), keptBy(rule, points)
-	theirs := map[string]map[*Point]bool{}
+	later := map[string]bool{}
 	keep = make([]bool, len(points))
 	for i, p := range slices.Backward(points) {
-		switch {
-		case !other(p):
-			keep[i] = own[p]
-		case theirs[p.Cluster()] == nil: // that cluster's last backup
-			keep[i], theirs[p.Cluster()] = true, keptBy(j.ruleFor(p, points), points)
-		case together[p]:
-			keep[i] = true
-		case theirs[p.Cluster()][p]:
-			keep[i], spared = true, spared+1
+		if other(p) && !together[p] && later[p.Cluster()] { // a cluster's last backup stays anyway
+			spared = append(spared, p)
 		}
+		keep[i], later[p.Cluster()] = own[p] || other(p), true
 	}
 	seen := map[[2]string]bool{}
 	for i := 1; i < len(points); i++ {
@@ -151,7 +107,7 @@ func oneCluster(list []candidate, here string) ([]candidate, error) {
 		}
 		for _, c := range slices.Backward(list[i+1:]) {
 			if c.point != nil && c.folder == own.folder && stamp(c.taken) != stamp(own.taken) {
-				return nil, fmt.Errorf("cluster %s has made a newer backup of this VDI than this cluster: "+
+				return nil, questionf("cluster %s has made a newer backup of this VDI than this cluster: "+
 					"`--at %s` selects this cluster's, and `--at %s` the other one's", c.point.Cluster(), stamp(own.taken), stamp(c.taken))
 			}
 		}
@@ -173,7 +129,7 @@ func oneCluster(list []candidate, here string) ([]candidate, error) {
 	case len(clusters) < 2:
 		return list, nil
 	case !clusters[here]:
-		return nil, fmt.Errorf("VDIs of several clusters have this name: in its place, name one of the folders %s", strings.Join(keys, " "))
+		return nil, questionf("VDIs of several clusters have this name: in its place, name one of the folders %s", strings.Join(keys, " "))
 	}
 	return slices.DeleteFunc(list, func(c candidate) bool { return c.folder.cluster() != here }), nil
 }

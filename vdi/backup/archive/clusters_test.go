@@ -7,7 +7,6 @@ import (
 	"hash/crc32"
 	"os"
 	"regexp"
-	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -135,49 +134,31 @@ func TestRulesAndAlarmsOutliveTheirCluster(t *testing.T) {
 	})
 }
 
-// TestB11ReplacedCluster: its backups make way by its own rule, once it has missed its runs.
-func TestB11ReplacedCluster(t *testing.T) {
-	for name, c := range map[string]struct {
-		old, new  []int // the ages of each cluster's backups, in days
-		elsewhere int   // that of the old cluster's backup of another VDI; 0: none
-		rule      string
-		left      int // of the old cluster's backups
-		warns     bool
-	}{
-		"lost":                 {[]int{6, 5, 4, 3}, []int{2, 1, 0}, 0, "4 daily", 1, false},
-		"a shorter rule":       {[]int{6, 5, 4, 3}, []int{0, 0}, 0, "1 daily", 3, true},
-		"a drill's first run":  {[]int{6, 5, 4, 3}, []int{0}, 0, "4 daily", 4, true},
-		"over a weekend":       {[]int{8, 5, 4, 3}, []int{2, 1, 0}, 0, "4 daily", 4, true},
-		"a longer rule":        {[]int{6, 5, 4, 3}, []int{2, 1, 0}, 0, "9 daily", 4, false},
-		"between nightly runs": {[]int{4, 3, 2, 1}, []int{0, 0}, 0, "1 daily", 4, true},
-		"between weekly runs":  {[]int{20, 13, 6, 5}, []int{2, 1, 0}, 0, "4 daily", 4, true},
-		"seen since":           {[]int{9, 8, 7, 6}, []int{5, 1, 0}, 4, "4 daily", 4, true},
-	} {
-		t.Run(name, func(t *testing.T) {
-			sites(t, state.NewestLevel, func(a, b *site) {
-				d := a.open()
-				defer d.Close()
-				runs := func(s *site, name string, ages ...int) {
-					for _, days := range ages {
-						s.warnings = nil
-						s.runTo(dated(d, time.Now().AddDate(0, 0, -days)), name)
-					}
-				}
-				a.rule, b.rule = "4 daily", c.rule
-				a.create("vm", "data")
-				if runs(a, "vm", c.old...); c.elsewhere > 0 {
-					a.create("other", "data")
-					runs(a, "other", c.elsewhere)
-				}
-				b.restore("vm", newest, "vm")
-				runs(b, "vm", c.new...)
-				left := slices.IndexFunc(b.folders("vm")[0].Points, func(p *archive.Point) bool { return p.Cluster() == b.m().Cluster })
-				if left != c.left || strings.Contains(strings.Join(b.warnings, "\n"), "beyond the rule") != c.warns {
-					b.Errorf("%d backups are left, with the warnings %q", left, b.warnings)
-				}
-			})
-		})
-	}
+// TestB11DeletedLastBackupLeavesNoRival: the new cluster has restored the one before it.
+func TestB11DeletedLastBackupLeavesNoRival(t *testing.T) {
+	inBothLayouts(t, func(a, b place) {
+		points := a.saveAll("vm", "good", "infected")
+		_, err := archive.Restore(b.w.Ctx, b.reader(), b.target(), "vm", points[0].Head.Taken, "vm")
+		b.ok(err)
+		b.save("vm", "new")
+		b.ok(b.delete("vm", only(points[1])))
+		b.gives("vm", newest, "new")
+	})
+}
+
+// TestRenamedVDIIsRestoredOnce from a copy of the archive that still has its former folder.
+func TestRenamedVDIIsRestoredOnce(t *testing.T) {
+	sites(t, state.NewestLevel, func(a, b *site) {
+		p, aside := place{site: a}, t.TempDir()
+		p.save("old", "outdated")
+		p.ok(os.CopyFS(aside, os.DirFS(p.dir+"/old")))
+		p.rename("old", "new")
+		p.save("new", "current")
+		p.ok(os.CopyFS(p.dir+"/old", os.DirFS(aside)))
+		b.restoreAll(b.source(), archive.Selection{})
+		b.has("new")
+		b.reads("new", "current")
+	})
 }
 
 // TestNamesakeEndsNoAlarm of an unrelated cluster whose runs have stopped.

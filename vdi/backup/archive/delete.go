@@ -38,8 +38,8 @@ func OnlyFolder(a Archive, name string) (string, error) {
 	return keys[0], nil
 }
 
-// CheckUnheld fails with ErrHeld if Delete would remove a backup that a command reads.
-func (d *Dir) CheckUnheld(ctx context.Context, key string, selected func(taken time.Time, damaged bool) bool) error {
+// checkUnheld fails with ErrHeld if delete would remove a backup that a command reads.
+func (d *Dir) checkUnheld(ctx context.Context, key string, selected selector) error {
 	f, err := d.read(key)
 	notes, failed := d.NoteNames(ctx)
 	notes = correctHolds(notes, d.Cluster)
@@ -48,7 +48,7 @@ func (d *Dir) CheckUnheld(ctx context.Context, key string, selected func(taken t
 			continue
 		}
 		for _, q := range append(chain(f.heads, p), p) {
-			if selected(q.Head.Taken.Truncate(time.Second), !slices.Contains(f.Points, q)) {
+			if selected(q.Head, q.Head.Taken.Truncate(time.Second), !slices.Contains(f.Points, q)) {
 				return heldError(d.Cluster, notes, key, q.Head.Taken, p.Head.Origin)
 			}
 		}
@@ -56,10 +56,10 @@ func (d *Dir) CheckUnheld(ctx context.Context, key string, selected func(taken t
 	return cmp.Or(err, failed)
 }
 
-// Delete is like Bucket.Delete. It merges a backup into those that build on it and stay.
-func (d *Dir) Delete(ctx context.Context, key string, selected func(taken time.Time, damaged bool) bool) (deleted, locked int, err error) {
+// delete is like Bucket.delete. It merges a backup into those that build on it and stay.
+func (d *Dir) delete(ctx context.Context, key string, selected selector) (deleted, locked int, err error) {
 	if !d.IgnoreHolds {
-		if err := d.CheckUnheld(ctx, key, selected); err != nil {
+		if err := d.checkUnheld(ctx, key, selected); err != nil {
 			return 0, 0, err
 		}
 	}
@@ -72,10 +72,10 @@ func (d *Dir) Delete(ctx context.Context, key string, selected func(taken time.T
 		return 0, 0, err
 	}
 	f := all[i]
-	lost := slices.DeleteFunc(slices.Clone(f.lost), func(l loss) bool { return !selected(l.taken.Truncate(time.Second), true) })
+	lost := slices.DeleteFunc(slices.Clone(f.lost), func(l loss) bool { return !selected.takes(l) })
 	keep := make([]bool, len(f.Points))
 	for i, p := range f.Points {
-		keep[i] = !selected(p.Head.Taken.Truncate(time.Second), false)
+		keep[i] = !selected(p.Head, p.Head.Taken.Truncate(time.Second), false)
 	}
 	if err := mayDelete(all, f, keep); err != nil {
 		return 0, 0, err
@@ -93,7 +93,7 @@ func (d *Dir) Delete(ctx context.Context, key string, selected func(taken time.T
 			return deleted, 0, err
 		}
 		if left > len(slices.DeleteFunc(keep, func(stays bool) bool { return !stays })) {
-			return deleted, 0, cmp.Or(d.CheckUnheld(ctx, key, selected),
+			return deleted, 0, cmp.Or(d.checkUnheld(ctx, key, selected),
 				fmt.Errorf("%s/: a backup stays, because its VDI was made smaller then, and later backups need it", key))
 		}
 	}

@@ -170,9 +170,9 @@ func HasHolds(ctx context.Context, a Notes) bool {
 // ErrHeld refuses to delete a backup that a restore needs.
 var ErrHeld error = &kindError{errors.New("a restore with --now still needs this backup, and its VDI has no other copy of the missing data"), syscall.EBUSY}
 
-// CheckUnheld fails with ErrHeld if Delete would remove a backup that a restore reads, or the
+// checkUnheld fails with ErrHeld if delete would remove a backup that a restore reads, or the
 // parent of one.
-func (a *Bucket) CheckUnheld(ctx context.Context, key string, selected func(taken time.Time, damaged bool) bool) error {
+func (a *Bucket) checkUnheld(ctx context.Context, key string, selected selector) error {
 	if err := relistHolds(ctx, a, holdPrefix); err != nil {
 		return err
 	}
@@ -193,11 +193,11 @@ func (a *Bucket) CheckUnheld(ctx context.Context, key string, selected func(take
 	points := a.b.Folder(key)
 	for _, p := range points {
 		damaged := errors.Is(p.Err, backup.ErrDamaged)
-		if p.Head == nil || !selected(p.Taken(), damaged) || !hasHold(notes, p.Head.Origin) {
+		if p.Head == nil || !selected(p.Head, p.Taken(), damaged) || !hasHold(notes, p.Head.Origin) {
 			continue
 		}
 		spare := func(q *bucket.Point) bool {
-			return q.Err == nil && !q.Unfinished && q.Head.Origin == p.Head.Origin && !selected(q.Taken(), false)
+			return q.Err == nil && !q.Unfinished && q.Head.Origin == p.Head.Origin && !selected(q.Head, q.Taken(), false)
 		}
 		if !slices.ContainsFunc(points, spare) {
 			return heldError(a.Cluster, notes, key, p.Taken(), p.Head.Origin)

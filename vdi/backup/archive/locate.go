@@ -66,6 +66,9 @@ func match(folders []*Folder, vdis []*Subject) map[*Subject]*Folder {
 			byIdentity[h.VDI], byOrigin[h.Origin] = append(byIdentity[h.VDI], f), append(byOrigin[h.Origin], f)
 		}
 	}
+	for _, list := range byIdentity { // a folder that the VDI has left may have another name
+		slices.SortStableFunc(list, func(a, b *Folder) int { return order(b.latest(), a.latest()) })
+	}
 	claim := func(v *Subject, list []*Folder, owns func(*backup.Head) bool) {
 		for _, f := range list {
 			if owned[v] == nil && !taken[f] && owns(f.latest()) {

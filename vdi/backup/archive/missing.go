@@ -10,18 +10,22 @@ import (
 	"github.com/sheepdog-go/sheepdog/vdi/backup"
 )
 
-// missingRemedy says how the alarm about a folder's missing backups ends.
-func missingRemedy(a Archive, key string) string {
+// suggestDeletion formats the command that deletes from some folders of an archive.
+func suggestDeletion(a Source, folders []string, options ...string) string {
 	var target string
-	var options []string
 	switch a := a.(type) {
 	case *Dir:
 		target = a.path
 	case *Bucket:
-		target, options = a.b.String(), a.Options
+		target, options = a.b.String(), slices.Concat(a.Options, options)
 	}
+	return backup.Suggest("backup delete", append([]string{target}, folders...), options...)
+}
+
+// missingRemedy says how the alarm about a folder's missing backups ends.
+func missingRemedy(a Archive, key string) string {
 	return "put back what is missing, or give it up, with the folder's other backups that cannot be restored: " +
-		backup.Suggest("backup delete", []string{target, key + "/"}, append(slices.Clone(options), "--damaged")...)
+		suggestDeletion(a, []string{key + "/"}, "--damaged")
 }
 
 // WithRemedy adds the way out to a folder's damage, if backups are missing.
@@ -49,7 +53,7 @@ func (a *Bucket) WarnOfOrphans(ctx context.Context, warn func(string)) error {
 		warn(fmt.Sprintf("%s of data belongs to no listed backup, and is kept, with all that it may build on: "+
 			"either an earlier release has left it, or files in %s are missing; "+
 			"put those back, or give the data up: %s", units.Human(uint64(bytes)), a.b.URL("points/"),
-			backup.Suggest("backup delete", []string{a.b.String()}, append(slices.Clone(a.Options), "--damaged")...)))
+			suggestDeletion(a, nil, "--damaged")))
 	}
 	return err
 }

@@ -76,12 +76,13 @@ func (r *Run) planParents(ctx context.Context, a Source, jobs []*job) {
 		}
 		j.parents = ps
 	}
-	notes, err := r.holds(ctx, len(r.unusedParents(folders, ps.wanted, func(*Point) bool { return false })) > 0)
+	here := backup.ClusterOf(m.Cluster)
+	notes, err := r.holds(ctx, len(unusedParents(r.To, here, folders, ps.wanted, func(*Point) bool { return false })) > 0)
 	if err != nil {
 		r.warn(fmt.Sprintf("unused parents stay, because a restore may need them: %v", err))
 		return
 	}
-	for _, f := range r.unusedParents(folders, ps.wanted, func(p *Point) bool { return hasHold(notes, p.Head.Origin) }) {
+	for _, f := range unusedParents(r.To, here, folders, ps.wanted, func(p *Point) bool { return hasHold(notes, p.Head.Origin) }) {
 		if _, err := r.To.Thin(ctx, f.Key, f.Points, make([]bool, len(f.Points))); err != nil {
 			r.warn(fmt.Sprintf("delete %s, which no backup needs: %v", f.Key, err))
 		}
@@ -102,9 +103,9 @@ func (r *Run) want(ps *parents, m *state.Map, key string, v *state.VDI) {
 	}
 }
 
-// unusedParents returns the parents' folders that may be deleted.
-func (r *Run) unusedParents(folders []*Folder, wanted map[string]bool, held func(*Point) bool) (unused []*Folder) {
-	if a, ok := r.To.(*Bucket); ok && a.b.HasOrphans() {
+// unusedParents returns the parents' folders that may be deleted for the cluster here.
+func unusedParents(to Target, here string, folders []*Folder, wanted map[string]bool, held func(*Point) bool) (unused []*Folder) {
+	if a, ok := to.(*Bucket); ok && a.b.HasOrphans() {
 		return nil // they may be the data of a clone
 	}
 	keys := map[string]bool{}
@@ -123,8 +124,7 @@ func (r *Run) unusedParents(folders []*Folder, wanted map[string]bool, held func
 	for _, f := range WithParents(folders, users) {
 		keys[f.Key] = true
 	}
-	_, locked := r.To.(*Dir) // elsewhere another cluster may be about to use its parent
-	here := backup.ClusterOf(r.Client.Map().Cluster)
+	_, locked := to.(*Dir) // elsewhere another cluster may be about to use its parent
 	for _, f := range folders {
 		if !keys[f.Key] && (locked || f.cluster() == here) {
 			unused = append(unused, f)

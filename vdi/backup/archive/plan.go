@@ -55,6 +55,8 @@ type Item struct {
 // ClustersError says that a Selection does not name exactly one of an archive's clusters.
 type ClustersError struct {
 	Plans []*Plan // of the clusters to choose from
+	// Remedy continues a message with the commands that end the question, or is "".
+	Remedy string
 }
 
 func (e *ClustersError) Error() string {
@@ -100,33 +102,33 @@ func NewPlan(ctx context.Context, a Source, sel Selection) (*Plan, error) {
 			plans = append(plans, p)
 		}
 	}
-	p, err := onePlan(plans, sel)
-	if err != nil {
-		return nil, err
+	k, here := readForks(ctx, a, all, sel.At), ""
+	if sel.Into != nil {
+		here = backup.ClusterOf(sel.Into.Cluster)
 	}
-	if sel.Cluster == "" && readForks(ctx, a, all, sel.At).contested(p, sel) {
-		return nil, &ClustersError{plans}
+	if len(plans) == 0 {
+		return nil, missingf("there is no backup%s", upTo(sel.At))
 	}
-	if sel.Cluster == "" && sel.Into != nil {
-		here := backup.ClusterOf(sel.Into.Cluster)
-		if slices.ContainsFunc(plans, func(own *Plan) bool { return own != p && own.Cluster == here && p.rivals(own, all, sel) }) {
-			return nil, &ClustersError{plans}
-		}
+	p := onePlan(plans, sel, k)
+	rival := func(own *Plan) bool { return own != p && own.Cluster == here && p.rivals(own, all, sel) }
+	switch {
+	case p == nil && sel.Cluster != "":
+		return nil, &ClustersError{Plans: plans}
+	case p == nil || sel.Cluster == "" && (k.contested(p, sel) || slices.ContainsFunc(plans, rival)):
+		return nil, &ClustersError{plans, questionRemedy(ctx, a, here, sel.Patterns)}
+	case sel.Cluster == "" && sel.Into != nil:
 		p.Warning = otherCluster(all, p.Cluster, here)
 	}
 	return p, p.narrow(sel)
 }
 
-// onePlan picks the cluster. Unless the selection names it, each of these rules in turn narrows the
-// choice, if any cluster meets it:
+// onePlan picks the cluster, or returns nil. Unless the selection names it, each of these rules in
+// turn narrows the choice, if any cluster meets it:
 //
 //  1. It has the VDIs that the patterns name.
 //  2. Not all of them have been deleted, or restored into a cluster that continues their backups.
 //  3. It is not the destination, or the destination lacks one of them.
-func onePlan(plans []*Plan, sel Selection) (*Plan, error) {
-	if len(plans) == 0 {
-		return nil, missingf("there is no backup%s", upTo(sel.At))
-	}
+func onePlan(plans []*Plan, sel Selection, k *forks) *Plan {
 	fit := slices.DeleteFunc(slices.Clone(plans), func(p *Plan) bool { return !strings.HasPrefix(p.Cluster, sel.Cluster) })
 	prefer := func(rule func(p *Plan, selected []*Item, complete bool) bool) {
 		rest := slices.DeleteFunc(slices.Clone(fit), func(p *Plan) bool {
@@ -142,7 +144,7 @@ func onePlan(plans []*Plan, sel Selection) (*Plan, error) {
 	prefer(func(p *Plan, selected []*Item, _ bool) bool {
 		return slices.ContainsFunc(selected, func(it *Item) bool {
 			last := itemAt(it.Folder, it.Folder, sel.At)
-			return last.head == nil || backup.ClusterOf(last.head.Origin) == p.Cluster
+			return last.head == nil || backup.ClusterOf(last.head.Origin) == p.Cluster && !k.handedOver(it.Folder)
 		})
 	})
 	prefer(func(p *Plan, selected []*Item, _ bool) bool {
@@ -150,9 +152,9 @@ func onePlan(plans []*Plan, sel Selection) (*Plan, error) {
 			slices.ContainsFunc(selected, func(it *Item) bool { return sel.Into.Working(it.Name) == nil })
 	})
 	if len(fit) != 1 {
-		return nil, &ClustersError{plans}
+		return nil
 	}
-	return fit[0], nil
+	return fit[0]
 }
 
 // upTo ends a message about the backups up to a time.
@@ -225,10 +227,17 @@ func (p *Plan) fill(ctx context.Context, folders []*Folder, at time.Time) error 
 		items = append(items, it)
 	}
 	slices.SortStableFunc(items, newestFirst)
-	found, taken := c.finder(), map[string]bool{}
+	found, taken, seen := c.finder(), map[string]bool{}, map[string]bool{}
 	covered := map[*entry]bool{}
 	for _, it := range items {
 		e := found(it)
+		if it.head != nil && it.head.VDI != "" && e != nil {
+			cluster, _ := splitOrigin(it.head.Origin) // a rescued one may use an identity again
+			if seen[cluster+e.IDs[0]] {
+				continue // an older folder of the VDI, as in a copy that still has its former name
+			}
+			seen[cluster+e.IDs[0]] = true
+		}
 		if it.head != nil && it.head.VDI == "" { // a copy that another cluster has taken back, and may have renamed
 			restored := func(e entry) bool {
 				return backup.ClusterOf(e.Succeeds) != p.Cluster && has(it.Folder.heads, e.Succeeds)

@@ -56,11 +56,7 @@ func chooseLinks(ctx context.Context, a Source, name string, at time.Time, here 
 	if err != nil {
 		return nil, err
 	}
-	f, p, err := chooseIn(all, name, at, here)
-	if err != nil {
-		return nil, err
-	}
-	text, err := readForks(ctx, a, all, at).confirm(Link{f, p}, name, at, here)
+	f, p, text, err := chooseOrAsk(ctx, a, all, name, at, here)
 	if err != nil {
 		return nil, err
 	}

@@ -157,16 +157,16 @@ func (r *Run) warnOfNoRule(jobs []*job) {
 		"name your rule with --keep, or with BACKUP_KEEP for the timer", which))
 }
 
-// warnOfSurplus explains, once, why thinning has left more backups than the rule keeps.
-func (r *Run) warnOfSurplus(j *job) {
-	warn := func(n int, why string) {
-		if n > 0 {
-			r.warn(fmt.Sprintf("%s: %s beyond the rule, %s", j.Name, units.Count(n, "backup stays", "backups stay"), why))
-		}
+// warnOfReaders explains, once, the space that a VDI's readers take. A full target also lacks that
+// of the deleted files which they have open.
+func (r *Run) warnOfReaders(j *job, full bool) {
+	if j.held > 0 {
+		r.warn(fmt.Sprintf("%s: %s beyond the rule, for a restore or `sheep backup serve`, until a run finds that no such command is reading this VDI's backups",
+			j.Name, units.Count(j.held, "backup stays", "backups stay")))
+	} else if j.read && full {
+		r.warn(j.Name + ": a restore or `sheep backup serve` is reading its backups, and may keep the space of deleted ones: end that command")
 	}
-	warn(j.spared, "for another cluster that may still be in use; runs thin its backups once it has made none for 32 days at most")
-	warn(j.held, "for a restore or `sheep backup serve`, until a run finds that no such command is reading this VDI's backups")
-	j.spared, j.held = 0, 0
+	j.held, j.read = 0, j.read && !full && j.held == 0
 }
 
 // reportDeleted tells the caller which of the points that need not be kept are gone.

@@ -77,6 +77,27 @@ func TestAllVDIsMakeRoom(t *testing.T) {
 	})
 }
 
+// TestFullTargetNamesAReader, whose open files take space even after a merge has deleted them.
+func TestFullTargetNamesAReader(t *testing.T) {
+	sites(t, state.NewestLevel, func(s, _ *site) {
+		s.rule = longRule
+		s.create("big", "1")
+		s.run("big")
+		s.run("big")
+		served, err := archive.OpenImage(s.w.Ctx, s.source().(archive.Archive), "big", newest)
+		if err != nil {
+			s.Fatal(err)
+		}
+		defer served.Close()
+		d := s.open()
+		defer d.Close()
+		if _, err := s.tryTo(cramped{d, true}, "big"); !errors.Is(err, archive.ErrFull) {
+			s.Error(err)
+		}
+		s.warned("`sheep backup serve` is reading")
+	})
+}
+
 func TestDriveClassIsRestored(t *testing.T) {
 	sites(t, 0, func(a, b *site) {
 		a.do(state.Command{SetClass: &state.SetClass{Disk: a.w.Machine(0).Node().Disks()[0].UUID, Class: "fast"}})

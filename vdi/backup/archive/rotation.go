@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"slices"
 	"strings"
-	"time"
 
 	"github.com/sheepdog-go/sheepdog/cluster/state"
 )
@@ -23,9 +22,9 @@ const (
 )
 
 // noteDeletion is called before backups of a folder are deleted. If it fails, a snapshot stays.
-func noteDeletion(ctx context.Context, a Notes, f *Folder, selected func(taken time.Time, damaged bool) bool) {
+func noteDeletion(ctx context.Context, a Notes, f *Folder, selected selector) {
 	list := candidates([]*Folder{f})
-	goes := func(c candidate) bool { return selected(c.taken.Truncate(time.Second), c.err != nil) }
+	goes := func(c candidate) bool { return selected.takes(c.loss) }
 	if n := len(list); n > 0 && goes(list[n-1]) && slices.ContainsFunc(list, func(c candidate) bool { return !goes(c) }) {
 		a.WriteNote(ctx, deletedPrefix+stamp(list[n-1].taken), []byte("{}\n"))
 	}

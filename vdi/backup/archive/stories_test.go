@@ -4,9 +4,11 @@ import (
 	"cmp"
 	"errors"
 	"fmt"
+	"maps"
 	"os"
 	"regexp"
 	"slices"
+	"strconv"
 	"strings"
 	"testing"
 	"time"
@@ -29,6 +31,11 @@ import (
 //	gets      a restore there must deliver the real data
 //	tries     it may also ask, and one of the answers must deliver it
 //	rests     it sees no alarm
+//	pauses    all sites are switched off for a time
+//	frees     follows the command in its warning about the other site's backups
+//
+// "runs 3x24h" is three runs, each after a pause of 24 hours. At the end, the site with the real
+// data follows the commands in a restore's question, and then gets that data.
 var stories = map[string]string{
 	"drill":           "b runs, a tries, a works, a tries, c tries, a rests",
 	"long drill":      "b runs, a works, b runs, a tries, c tries, b runs, a works, a works, a tries, a rests",
@@ -43,14 +50,31 @@ var stories = map[string]string{
 	"timer alone":     "b works, a runs, a drops, a runs, a tries, c tries",
 }
 
-func TestB11Stories(t *testing.T) { playStories(t, "directory, two targets") }
+// In these stories both sites follow calendarRule. Site a makes the runs before the colon first.
+var calendars = map[string]string{
+	"holiday":          "5x24h: b runs, b pauses 96h, b runs 4x1h, a works, a tries",
+	"weekly office":    "4x168h: b runs 4x24h, b runs 3x1h, a works 1x48h, b runs 1x1h, a works 1x168h",
+	"hourly office":    "5x1h: b runs 4x168h, b runs 1x72h, a works 1x23h, a frees",
+	"runs by hand":     "2x700h: b runs 1x30h, b runs 1x7m, b runs 2x300h, b runs 3x1h, a works",
+	"silent drill":     "2x24h: b runs 4x1h, a works 5x24h, a works 3x200h, a frees",
+	"lost":             "5x24h: b works 4x24h, b frees, b gets, b works 1x24h",
+	"lost for a month": "5x24h: b works 4x168h, b works 1x95h, b works 1x2h, b gets",
+	"scrapped":         "3x24h: a runs, b insists, b works, b works 3x2400h",
+}
+
+const calendarRule = "2 hourly, 2 daily"
+
+func TestB11Stories(t *testing.T) { playStories(t, stories, "directory, two targets") }
+
+func TestB11Calendars(t *testing.T) { playStories(t, calendars, "directory") }
 
 func TestB11StoriesInEverySetting(t *testing.T) {
 	tier.Long(t)
-	playStories(t, "bucket", "cluster", "directory", "directory, copied", "directory, renamed", "bucket, renamed", "bucket, exempt")
+	playStories(t, stories, "bucket", "cluster", "directory", "directory, copied", "directory, renamed", "bucket, renamed", "bucket, exempt")
+	playStories(t, calendars, "bucket", "cluster")
 }
 
-func playStories(t *testing.T, settings ...string) {
+func playStories(t *testing.T, stories map[string]string, settings ...string) {
 	for _, setting := range settings {
 		for name, steps := range stories {
 			t.Run(setting+"/"+name, func(t *testing.T) {
@@ -86,6 +110,11 @@ type story struct {
 
 	real   string // the data that a restore should deliver
 	worker *site  // which has written it
+
+	calendar bool
+	ran      map[*site]time.Time // the last run
+	off      map[*site]bool
+	history  map[string]bool // the origins at the first target when site b restored its VDI
 }
 
 // at returns a site with one of the targets.
@@ -100,7 +129,7 @@ func (s *story) play(steps string) {
 	if s.variant == "two targets" {
 		s.dirs = append(s.dirs, s.TempDir())
 	}
-	a.rule = longRule
+	a.rule, s.ran, s.off = longRule, map[*site]time.Time{}, map[*site]bool{}
 	a.w.Create("vm", 64<<10)
 	if s.variant == "exempt" {
 		s.at(a, 0).save("scratch", "scratch")
@@ -109,7 +138,13 @@ func (s *story) play(steps string) {
 	}
 	s.step(a, "works", "first")
 	s.step(a, "works", "second")
+	if before, rest, ok := strings.Cut(steps, ": "); ok {
+		s.calendar, a.rule, b.rule, steps = true, calendarRule, calendarRule, rest
+		s.step(a, "works "+before, "before")
+		s.switchOn(b)
+	}
 	from := s.at(b, 0)
+	s.history = from.origins()
 	if s.variant == "copied" { // b restores a backup that only the copy still has
 		b.dir = s.TempDir()
 		from.ok(os.CopyFS(b.dir, os.DirFS(a.dir)))
@@ -122,6 +157,59 @@ func (s *story) play(steps string) {
 			s.Fatalf("in step %d, %s", i, step)
 		}
 	}
+	s.switchOn(s.worker)
+	if s.target.far == nil {
+		for i := range s.dirs {
+			s.endQuestion(i)
+		}
+	}
+}
+
+// pause lets time pass without its cost.
+func (s *story) pause(length string) {
+	d, err := time.ParseDuration(length)
+	for _, site := range append(slices.Collect(maps.Values(s.sites)), s.target.far) {
+		if site != nil && !s.off[site] {
+			s.off[site], err = true, errors.Join(err, site.w.Machine(0).Stop())
+		}
+	}
+	if err != nil {
+		s.Fatal(err)
+	}
+	time.Sleep(d)
+}
+
+func (s *story) switchOn(sites ...*site) {
+	for _, site := range append(sites, s.target.far) {
+		if s.off[site] {
+			s.off[site] = false
+			site.w.Machine(0).Start()
+			site.w.Whole()
+		}
+	}
+}
+
+// endQuestion must cost none of the backups up to the fork.
+func (s *story) endQuestion(target int) {
+	p := s.at(s.worker, target)
+	_, err := p.word(nameAt(p.site), newest)
+	if err == nil {
+		return
+	}
+	before := p.origins()
+	p.follow(err.Error())
+	after := p.origins()
+	for origin := range before {
+		if !after[origin] && s.history[origin] {
+			s.Errorf("the backup %s is from before the fork, and is gone", origin)
+		}
+	}
+	s.restoreOne(p, false)
+	s.restoreAll(p, false)
+	s.run(p.site)
+	p = s.at(s.worker, target)
+	s.restoreOne(p, false)
+	s.noAlarm(p)
 }
 
 // nameAt is what a site calls the VDI.
@@ -136,7 +224,26 @@ func (s *story) step(site *site, what, word string) {
 	// A step can take no virtual time, but the archive orders the sites' actions by their clocks.
 	time.Sleep(time.Millisecond)
 	defer time.Sleep(time.Millisecond)
+	what, when, _ := strings.Cut(what, " ")
+	if count, gap, repeated := strings.Cut(when, "x"); repeated {
+		for n, _ := strconv.Atoi(count); n > 0; n-- {
+			s.pause(gap)
+			s.step(site, what, fmt.Sprint(word, "-", n))
+		}
+		return
+	}
+	s.switchOn(site)
 	switch what {
+	case "pauses":
+		s.pause(when)
+	case "frees":
+		if p := s.at(site, 0); p.far == nil {
+			p.follow(strings.Join(site.warnings, "\n"))
+			s.run(site)
+			if strings.Contains(strings.Join(site.warnings, "\n"), "beyond the rule") {
+				s.Errorf("the warning remains: %q", site.warnings)
+			}
+		}
 	case "works", "runs":
 		if what == "works" {
 			s.real, s.worker = word, site
@@ -176,8 +283,17 @@ func (s *story) step(site *site, what, word string) {
 	}
 }
 
-// run backs up to each target. The other cluster's backups must stay, and its own be thinned.
+// run backs up to each target. The site's own backups must be thinned. Those of the other one must
+// all stay until it has made none for 32 days.
 func (s *story) run(site *site) {
+	active, most := false, 3 // the rules keep the first and the last one, and one stays from before the fork
+	for other, last := range s.ran {
+		active = active || other != site && time.Since(last) < 32*24*time.Hour
+	}
+	if s.calendar {
+		most = 5
+	}
+	site.warnings, s.ran[site] = nil, time.Now()
 	for i := range s.dirs {
 		p := s.at(site, i)
 		count := func(from archive.Source) (own, others int) {
@@ -192,11 +308,13 @@ func (s *story) run(site *site) {
 		p.writing(func(to anyTarget) {
 			_, before := count(to)
 			p.runTo(to, p.all()...)
-			// The rules keep the first and the last one, and one stays from before the fork.
-			if own, others := count(to); own > 3 || others != before {
+			if own, others := count(to); own > most || active && others != before || others == 0 && before > 0 {
 				s.Errorf("a folder has %d of the site's backups, and %d of %d others are left", own, others, before)
 			}
 		})
+	}
+	if !active && strings.Contains(strings.Join(site.warnings, "\n"), "beyond the rule") {
+		s.Errorf("a silent cluster's backups stay: %q", site.warnings)
 	}
 }
 
@@ -215,7 +333,7 @@ func (s *story) restoreOne(p place, mayAsk bool) {
 	if word == s.real {
 		return
 	}
-	question := fmt.Sprint(err)
+	question, _, _ := strings.Cut(fmt.Sprint(err), "to end this question")
 	if !mayAsk || !s.answered(p, name, question, 2) {
 		s.Errorf("the restore gives %q, not %q: %s", word, s.real, question)
 	}

@@ -1,0 +1,117 @@
+package archive
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"slices"
+	"time"
+
+	"github.com/sheepdog-go/sheepdog/internal/units"
+	"github.com/sheepdog-go/sheepdog/vdi/backup"
+)
+
+// The remedies in this file continue a message with `sheep backup delete --cluster`. Each plans the
+// deletion first, and is "" if the command would fail or delete nothing.
+
+// What describes the backups that go.
+func (d *ClusterDeletion) What() string {
+	what := units.Count(d.Count(), "backup", "backups")
+	switch d.Scope {
+	case SinceFork:
+		return what + " that it has made since the fork"
+	case Surplus:
+		return what + " of it that the rule no longer keeps"
+	}
+	return what + " of VDIs that no other cluster has"
+}
+
+// Suggest formats the command that deletes a cluster's backups of some VDIs or folders, or of all.
+func (d *ClusterDeletion) Suggest(a Archive, names []string) string {
+	return suggestDeletion(a, names, "--cluster", d.Cluster)
+}
+
+// WholeFolder returns the command that deletes one folder with nothing but the history of a VDI
+// that another cluster backs up to a folder of its own, or "". No run thins such a folder.
+func (d *ClusterDeletion) WholeFolder(a Archive) string {
+	for _, part := range d.Parts {
+		if len(part.others) > 0 && len(part.Stays) == len(part.Folder.heads) {
+			return suggestDeletion(a, []string{part.Folder.Key + "/"})
+		}
+	}
+	return ""
+}
+
+// offer returns nil if there is nothing to delete.
+func (s *survey) offer(ctx context.Context, cluster string, names []string) *ClusterDeletion {
+	d, err := s.plan(ctx, cluster, names)
+	if err != nil || d.Count() == 0 {
+		return nil
+	}
+	return d
+}
+
+func (s *survey) advice(d *ClusterDeletion, names []string) string {
+	return fmt.Sprintf("if cluster %s (last backup %s) is no longer in use, %s deletes %s", d.Cluster, stamp(s.last[d.Cluster]), d.Suggest(s.deleter, names), d.What())
+}
+
+// warnOfSurplus has one warning for each other cluster whose backups exceed the rule.
+func (r *Run) warnOfSurplus(ctx context.Context, jobs []*job) {
+	count, folders, last := map[string]int{}, map[string][]string{}, map[string]time.Time{}
+	for _, j := range jobs {
+		for _, p := range j.spared {
+			c := p.Cluster()
+			count[c], folders[c], last[c] = count[c]+1, slices.Compact(append(folders[c], j.Key+"/")), j.clusters[c]
+		}
+	}
+	for _, c := range slices.Sorted(maps.Keys(count)) {
+		r.warn(fmt.Sprintf("%s beyond the rule, for cluster %s, which may still be in use; if it makes no further backup, runs apply the rule after %s%s",
+			units.Count(count[c], "backup stays", "backups stay"), c, last[c].Add(activeFor).UTC().Format(time.DateOnly), surplusRemedy(ctx, r.To, backup.ClusterOf(r.Client.Map().Cluster), c, folders[c])))
+	}
+}
+
+// surplusRemedy is for a run that has left a cluster's backups in some folders beyond the rule.
+func surplusRemedy(ctx context.Context, to Target, here, cluster string, folders []string) string {
+	s, err := newSurvey(ctx, to)
+	if err != nil {
+		return ""
+	}
+	for _, names := range [][]string{nil, folders} {
+		d := s.offer(ctx, cluster, names)
+		concerned := func(part *FolderPart) bool {
+			return len(part.Goes) > 0 && slices.Contains(folders, part.Folder.Key+"/")
+		}
+		if d != nil && d.Scope != Unshared && slices.ContainsFunc(d.Parts, concerned) && d.leavesBackupsOf(here) {
+			return fmt.Sprintf("; if it is no longer in use, %s deletes %s", d.Suggest(s.deleter, names), d.What())
+		}
+	}
+	return ""
+}
+
+// RoomRemedy is for a run of the cluster here that has failed, if the cause is a full target.
+func RoomRemedy(ctx context.Context, to Target, here string, failure error) (text string) {
+	if !noRoom(failure) {
+		return ""
+	}
+	s, err := newSurvey(ctx, to)
+	if err != nil {
+		return ""
+	}
+	for _, cluster := range slices.Sorted(maps.Keys(s.last)) {
+		if cluster == here {
+			continue
+		}
+		// Without the run's catalog, the archive may not know what this cluster has restored.
+		if d := s.offer(ctx, cluster, nil); d != nil && d.leavesBackupsOf(here) && (d.Scope != Unshared || !errors.Is(failure, ErrCatalog)) {
+			text += "; " + s.advice(d, nil)
+		}
+	}
+	return text
+}
+
+// leavesBackupsOf reports whether a cluster is on the other side of each fork. Otherwise the
+// backups since the fork may be the newest of a VDI that it has yet to restore or to back up.
+func (d *ClusterDeletion) leavesBackupsOf(cluster string) bool {
+	return d.Scope != SinceFork || !slices.ContainsFunc(d.Parts, func(part *FolderPart) bool { return len(part.Goes) > 0 && !part.others[cluster] })
+}
