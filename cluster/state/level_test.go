@@ -149,7 +149,7 @@ func TestFieldsOfLevelTwoAreRefusedAtLevelOne(t *testing.T) {
 // when it is not set.
 func TestNewFieldsHaveALevel(t *testing.T) {
 	if frozenLevel < NewestLevel-1 {
-		t.Fatalf("level %d was opened before level %d was frozen: use scripts/release", NewestLevel, NewestLevel-1)
+		t.Fatalf("level %d was opened before level %d was frozen: add to that one", NewestLevel, NewestLevel-1)
 	}
 	for level := 1; level <= frozenLevel; level++ {
 		list := fieldsAt(t.Errorf, level)
