@@ -5,7 +5,7 @@ declare -A baselines; baselines[busy-drive]=qemu-nbd
 
 scenario_busy_drive() {
   local runtime n at_start=0
-  can_throttle || die "busy-drive needs the blkio controller of cgroup v1"
+  cgroup_up io || die "busy-drive needs the controller io of cgroup v2, or blkio of v1"
   runtime=$(pick 35 120)
   is_sheep || runtime=5
   FORMAT_FLAGS='--pgs 64' serve 3 "$(pick 1G 4G)" -J size=4

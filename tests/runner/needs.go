@@ -5,9 +5,12 @@ import (
 	"fmt"
 	"os"
 	"os/exec"
+	"path/filepath"
 	"regexp"
 	"slices"
 	"strings"
+
+	"golang.org/x/sys/unix"
 )
 
 // preparedNeeds are met by a preparation, which in turn needs these programs.
@@ -33,13 +36,45 @@ func met(need string) bool {
 		shallow, _ := git("rev-parse", "--is-shallow-repository")
 		return shallow == "false"
 	case need == "xfs":
-		return exec.Command("sh", "-c", "grep -qw xfs /proc/filesystems || modprobe xfs").Run() == nil
+		return hasFileSystem("xfs")
+	case need == "cgroup-cpu":
+		return hasController(cgroupRoot, "cpu", "cpu/cpu.cfs_quota_us")
+	case need == "cgroup-io":
+		return hasController(cgroupRoot, "io", "blkio/blkio.throttle.write_iops_device")
 	case strings.HasPrefix(need, "/"):
 		_, err := os.Stat(need)
 		return err == nil
 	}
 	_, err := exec.LookPath(need)
 	return err == nil
+}
+
+// hasFileSystem has the kernel load the module itself. That also works in a container, which has no
+// modules for modprobe.
+func hasFileSystem(name string) bool {
+	if fd, err := unix.Fsopen(name, 0); err == nil {
+		unix.Close(fd)
+	}
+	return lists("/proc/filesystems", name)
+}
+
+const cgroupRoot = "/sys/fs/cgroup"
+
+// hasController reports whether tests/e2e/lib/lib-cgroup.sh can make a group with this controller
+// of cgroup v2, or with this file of v1.
+func hasController(root, name, v1File string) bool {
+	exists := func(file string) bool {
+		_, err := os.Stat(filepath.Join(root, file))
+		return err == nil
+	}
+	// Only the machine's own root, which has no type, can enable a controller beside processes.
+	return exists(v1File) || lists(filepath.Join(root, "cgroup.subtree_control"), name) ||
+		!exists("cgroup.type") && lists(filepath.Join(root, "cgroup.controllers"), name)
+}
+
+func lists(file, word string) bool {
+	text, _ := os.ReadFile(file) // a missing file lists nothing
+	return slices.Contains(strings.Fields(string(text)), word)
 }
 
 // install installs the largest set of packages that one of the jobs needs.
@@ -56,7 +91,7 @@ func install(ctx context.Context, jobs []*job) error {
 
 const exemptFile = "tests/gate/exempt"
 
-// exemptions match the skips that the gate accepts, each as "TEST: REASON".
+// exemptions match the skips that the gate and --strict accept, each as "TEST: REASON".
 type exemptions []*regexp.Regexp
 
 func parseExemptions(text string) (e exemptions, err error) {

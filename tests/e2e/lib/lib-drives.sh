@@ -1,11 +1,11 @@
 # A drive of its own for each node: ext4 on a loop device, which can be counted, delayed and
 # throttled. Needs root. Source it after lib.sh, and call drives_down from story_cleanup.
-# shellcheck shell=bash disable=SC2154 # lib.sh sets repo
+# shellcheck shell=bash disable=SC2154 # lib.sh sets repo and lib_dir
 # needs: root
 . "$repo/scripts/rig/power.sh"
+. "$lib_dir/lib-cgroup.sh"
 
 declare -A drive_device=()
-drive_cgroup=
 
 drive_image() { echo "${DRIVE_IMAGES:-$W}/drive$1"; }
 
@@ -40,14 +40,8 @@ drive_delay() {
   wait_until 30 mounted "$W/view$1" && drive_attach "$1" "$W/view$1"
 }
 
-can_throttle() { [ -e /sys/fs/cgroup/blkio/blkio.throttle.write_iops_device ]; }
-
 # drive_throttle N IOPS PID: limits the writes of a process to drive N; 0 lifts the limit.
-drive_throttle() {
-  drive_cgroup=/sys/fs/cgroup/blkio/sheepdog-test-${W##*.}
-  mkdir -p "$drive_cgroup" && echo "$3" >"$drive_cgroup/cgroup.procs" &&
-    echo "$(mountpoint -d "$(node_dir "$1")") $2" >"$drive_cgroup/blkio.throttle.write_iops_device"
-}
+drive_throttle() { cgroup_up io "$3" && limit_writes "$(mountpoint -d "$(node_dir "$1")")" "$2"; }
 
 # drive_stat PATH reads|written: read requests, or bytes written, of the device that holds PATH.
 drive_stat() {
@@ -58,6 +52,5 @@ drive_stat() {
 drives_down() {
   local n
   for n in "${!drive_device[@]}"; do drive_detach "$n"; rm -f "$(drive_image "$n")"; done
-  [ -z "$drive_cgroup" ] || wait_until 20 rmdir "$drive_cgroup"
-  drive_cgroup=
+  cgroup_down io
 }
