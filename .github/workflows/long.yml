@@ -1,4 +1,5 @@
 # Runs every long test, so that none is broken unnoticed. The random tests draw new seeds each time.
+# A skip fails, unless tests/gate/exempt gives its reason.
 name: long
 
 on:
@@ -41,7 +42,7 @@ jobs:
     # As in test.yml. The hosts' overlays cannot lie on the container's own, so /tmp is a volume.
     container:
       image: golang:1.26-bookworm
-      options: --privileged --init --volume /dev:/dev --volume /tmp
+      options: --privileged --cgroupns=host --init --volume /dev:/dev --volume /tmp
     steps:
       - uses: actions/checkout@v5
         with:
@@ -55,7 +56,7 @@ jobs:
           init-shell: none
       - env:
           PART: ${{ matrix.part }}
-        run: scripts/test long "$PART"
+        run: scripts/test long --strict "$PART"
       # The output of failed tests, the site's journals, and the inputs that a fuzzer has found.
       - if: ${{ failure() }}
         run: |

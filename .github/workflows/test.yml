@@ -21,10 +21,11 @@ jobs:
   test:
     runs-on: ubuntu-24.04
     timeout-minutes: ${{ inputs.parts && 360 || 90 }}
-    # The tests install Debian's packages, and create loop devices and network namespaces.
+    # The tests install Debian's packages, and create loop devices, network namespaces and control
+    # groups. The latter can have limits only below the machine's own root.
     container:
       image: golang:1.26-bookworm
-      options: --privileged --init --volume /dev:/dev --volume /tmp
+      options: --privileged --cgroupns=host --init --volume /dev:/dev --volume /tmp
     defaults:
       run:
         shell: bash
@@ -52,4 +53,4 @@ jobs:
           PARTS: ${{ inputs.parts }}
         run: |
           read -ra parts <<<"$PARTS"
-          scripts/test long "${parts[@]}"
+          scripts/test long --strict "${parts[@]}"

@@ -2,7 +2,6 @@ package main
 
 import (
 	"fmt"
-	"os"
 	"strings"
 )
 
@@ -78,7 +77,7 @@ func printRecoveries(entries []entry) {
 		} else if e.outcome == passed {
 			for _, f := range failures {
 				how := "after a change"
-				if f.inputs == e.inputs && f.product == e.product {
+				if f.sameTree(e) {
 					how = "unchanged"
 				}
 				fmt.Printf("later passed %s: %s (%s at %s, %s)\n", how, f.name, f.outcome, f.commit, f.ended)
@@ -88,25 +87,9 @@ func printRecoveries(entries []entry) {
 	}
 }
 
-const (
-	timesPage = "docs/develop/testing.md"
-	timesHead = "| part | tests | measured | minutes | CPU minutes |\n| --- | --- | --- | --- | --- |\n"
-)
-
-// writeTimes replaces the rows of the page's table with the times of each job's last pass.
-func writeTimes(r record, jobs []*job) error {
-	page, err := os.ReadFile(timesPage)
-	if err != nil {
-		return err
-	}
-	before, after, found := strings.Cut(string(page), timesHead)
-	if !found {
-		return fmt.Errorf("%s lacks the table that begins with:\n%s", timesPage, timesHead)
-	}
-	for strings.HasPrefix(after, "|") {
-		_, after, _ = strings.Cut(after, "\n")
-	}
-	table := timesHead
+// printTimes prints the sums of each job's last pass.
+func printTimes(r record, jobs []*job) {
+	fmt.Printf("%5s %8s %7s %5s\n", "tests", "measured", "minutes", "CPU")
 	row := func(title string, has func(*job) bool) {
 		var measured, wall, cpu float64
 		members := filter(jobs, has)
@@ -116,16 +99,14 @@ func writeTimes(r record, jobs []*job) error {
 			}
 		}
 		if measured > 0 {
-			table += fmt.Sprintf("| %s | %d | %.0f | %.0f | %.0f |\n", title, len(members), measured, wall/60, cpu/60)
+			fmt.Printf("%5d %8.0f %7.0f %5.0f  %s\n", len(members), measured, wall/60, cpu/60, title)
 		}
 	}
 	row("the whole gate", func(*job) bool { return true })
-	row("`ci`", func(j *job) bool { return j.tiers&ci != 0 })
+	row("ci", func(j *job) bool { return j.tiers&ci != 0 })
 	shown := []string{"short", "core", "lint", "go", "race", "mutations", "end-to-end", "site"}
 	for _, part := range shown {
-		row("`"+part+"`", func(j *job) bool { return within(j.name, part) })
+		row(part, func(j *job) bool { return within(j.name, part) })
 	}
 	row("simulations and the rest", func(j *job) bool { return !withinAny(j.name, shown...) })
-	fmt.Print(table)
-	return os.WriteFile(timesPage, []byte(before+table+after), 0o666)
 }

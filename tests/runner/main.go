@@ -1,6 +1,6 @@
 // Command runner is scripts/test, which describes its arguments. It selects jobs from a catalog
 // (catalog.go, header.go), runs as many at once as the processors allow (schedule.go), each in its
-// own namespaces (supervisor.go), and appends their results to a record (record.go). The gate
+// own namespaces (supervisor.go), and adds their results to a record (record.go). The gate
 // compares that record with the tree (gate.go, inputs.go).
 //
 // It contains no checks: each job is a command that also works by hand.
@@ -52,6 +52,7 @@ type options struct {
 	parts                         []string
 	budget                        time.Duration // 0: unlimited
 	list, listParts, check, times bool
+	strict                        bool // a skip fails, as in the gate
 }
 
 func parseArguments(args []string) (options, error) {
@@ -62,6 +63,7 @@ func parseArguments(args []string) (options, error) {
 	if len(args) > 0 && args[0] == "long" {
 		o.tier, args = long, args[1:]
 		flags.BoolVar(&o.listParts, "parts", false, "")
+		flags.BoolVar(&o.strict, "strict", false, "")
 	} else if len(args) > 0 && args[0] == "gate" {
 		o.tier, args = gate, args[1:]
 		flags.DurationVar(&o.budget, "for", 0, "")
@@ -125,7 +127,8 @@ func command(ctx context.Context, args []string, fill func(*catalog) error) erro
 	case o.check:
 		return checkGate(t, recorded, jobs)
 	case o.times:
-		return writeTimes(recorded, jobs)
+		printTimes(recorded, jobs)
+		return nil
 	case o.tier == gate:
 		jobs = slices.DeleteFunc(jobs, func(j *job) bool { return recorded.standing(t, j).counts() })
 	}

@@ -4,9 +4,11 @@ import (
 	"errors"
 	"fmt"
 	"io/fs"
+	"maps"
 	"os"
 	"slices"
 	"strings"
+	"syscall"
 )
 
 const (
@@ -72,14 +74,52 @@ func readRecord(file string) (record, error) {
 	return r, nil
 }
 
-// appendEntry opens the file each time, since git may have replaced it.
-func appendEntry(file string, e entry) error {
-	f, err := os.OpenFile(file, os.O_WRONLY|os.O_APPEND|os.O_CREATE, 0o666)
+const recordHead = "# Each test's last result and its failures. `scripts/test` writes this file: see docs/develop/testing.md.\n"
+
+// addEntry writes the record again with e, in the order of the jobs' names. It reads the file each
+// time, since git or another run may have replaced it.
+func addEntry(file string, e entry) error {
+	lock, err := os.Open(localDir)
 	if err != nil {
 		return err
 	}
-	_, err = fmt.Fprintln(f, e)
-	return errors.Join(err, f.Close())
+	defer lock.Close()
+	if err := syscall.Flock(int(lock.Fd()), syscall.LOCK_EX); err != nil {
+		return err
+	}
+	r, err := readRecord(file)
+	if err != nil {
+		return err
+	}
+	r[e.name] = append(r[e.name], e)
+	text := []byte(recordHead)
+	for _, name := range slices.Sorted(maps.Keys(r)) {
+		for _, e := range worthKeeping(r[name]) {
+			text = fmt.Appendln(text, e)
+		}
+	}
+	const next = localDir + "/record.next"
+	if err := os.WriteFile(next, text, 0o666); err != nil {
+		return err
+	}
+	return os.Rename(next, file)
+}
+
+// worthKeeping returns a job's last result and its failures. Two earlier passes stay too: the last
+// one, which says how long a failing job takes, and one that shows a failure to be flaky.
+func worthKeeping(entries []entry) (kept []entry) {
+	timed, _ := lastPass(entries)
+	for i, e := range entries {
+		flaky := i > 0 && entries[i-1].outcome.bad() && e.outcome == passed && e.sameTree(entries[i-1])
+		if e.outcome.bad() || i == len(entries)-1 || e == timed || flaky {
+			kept = append(kept, e)
+		}
+	}
+	return slices.Compact(kept)
+}
+
+func (e entry) sameTree(other entry) bool {
+	return e.inputs == other.inputs && e.product == other.product
 }
 
 func lastPass(entries []entry) (entry, bool) {

@@ -135,13 +135,13 @@ func (r *run) progress(text string) {
 	fmt.Printf("[%s %d/%d] %s\n", clock(time.Since(r.begun)), r.done, r.total, text)
 }
 
-// judge returns the outcome of a job. In the gate it turns skips into failures.
+// judge returns the outcome of a job. In the gate and with --strict it turns skips into failures.
 func (r *run) judge(res *result) outcome {
 	unexpected := slices.DeleteFunc(slices.Clone(res.skips), r.exempt.cover)
 	switch {
 	case len(res.failures) > 0:
 		return failed
-	case len(unexpected) > 0 && r.tier == gate:
+	case len(unexpected) > 0 && (r.tier == gate || r.strict):
 		for _, s := range unexpected {
 			res.failures = append(res.failures, "skipped "+s.String())
 		}
@@ -162,7 +162,7 @@ func (r *run) finish(res result) {
 	}
 	e := entry{ended: time.Now().UTC().Format(time.RFC3339), outcome: r.judge(&res), name: j.name, commit: r.tree.commit,
 		seed: j.seed, wall: res.wall.Seconds(), cpu: res.cpu.Seconds(), inputs: r.tree.digest(j), product: r.tree.productDigest()}
-	if err := appendEntry(file, e); err != nil {
+	if err := addEntry(file, e); err != nil {
 		res.failures = append(res.failures, fmt.Sprintf("record %s: %v", j.name, err))
 	}
 	if !j.isPreparation() {

@@ -2,6 +2,7 @@ package main
 
 import (
 	"context"
+	"fmt"
 	"io"
 	"os"
 	"os/exec"
@@ -164,6 +165,9 @@ func TestOutcomes(t *testing.T) {
 			}
 			p.run("gate", c.gate, c.says)
 			p.run("gate --check", c.gate)
+			p.test("x/a", "# long: yes\n"+c.header, c.body)
+			p.run("long", c.ci, c.says)
+			p.run("long --strict", c.gate, c.says)
 		})
 	}
 }
@@ -221,16 +225,66 @@ func TestFailureStaysVisible(t *testing.T) {
 	}
 }
 
+func TestRecordKeepsLastResultsAndFailures(t *testing.T) {
+	// Each result is an outcome and the version of the product that had it.
+	for results, want := range map[string]string{
+		"pass:1 pass:2 pass:3":               "pass:3",
+		"pass:1 pass:2 FAIL:3":               "pass:2 FAIL:3",
+		"pass:1 FAIL:2 pass:3 pass:4":        "FAIL:2 pass:4",
+		"FAIL:1 pass:1 pass:2 pass:3":        "FAIL:1 pass:1 pass:3",
+		"SKIP:1 FAIL:2 exempt:3 exempt:4":    "SKIP:1 FAIL:2 exempt:4",
+		"FAIL:1 FAIL:1 pass:1 FAIL:2 pass:3": "FAIL:1 FAIL:1 pass:1 FAIL:2 pass:3",
+	} {
+		t.Chdir(t.TempDir())
+		p := project{T: t}
+		p.must(os.Mkdir(localDir, 0o777))
+		for i, result := range strings.Fields(results) {
+			word, product, _ := strings.Cut(result, ":")
+			for _, name := range []string{"b", "a"} {
+				p.must(addEntry("record", entry{fmt.Sprint(i), outcome(word), name, "c", 0, 1, 1, "i", product}))
+			}
+		}
+		r, err := readRecord("record")
+		p.must(err)
+		var got []string
+		for _, e := range r["a"] {
+			got = append(got, fmt.Sprint(e.outcome, ":", e.product))
+		}
+		if text := p.read("record"); strings.Join(got, " ") != want || strings.LastIndex(text, " a commit") > strings.Index(text, " b commit") {
+			t.Errorf("after %s, want %s, sorted by name:\n%s", results, want, text)
+		}
+	}
+}
+
+func TestControllers(t *testing.T) {
+	for _, c := range []struct {
+		name  string
+		files map[string]string
+		want  bool
+	}{
+		{"v2", map[string]string{"cgroup.controllers": "cpuset cpu io\n"}, true},
+		{"v1", map[string]string{"cpu/quota": ""}, true},
+		{"v2 without it", map[string]string{"cgroup.controllers": "cpuset io\n"}, false},
+		{"a container", map[string]string{"cgroup.type": "domain\n", "cgroup.controllers": "cpu\n"}, false},
+		{"a container that has enabled it", map[string]string{"cgroup.type": "domain\n", "cgroup.subtree_control": "cpu\n"}, true},
+		{"no groups", nil, false},
+	} {
+		p := project{T: t, dir: t.TempDir()}
+		for name, text := range c.files {
+			p.write(name, text)
+		}
+		if got := hasController(p.dir, "cpu", "cpu/quota"); got != c.want {
+			t.Errorf("%s: %v, want %v", c.name, got, c.want)
+		}
+	}
+}
+
 func TestRecordedTimes(t *testing.T) {
 	p := newProject(t)
 	p.test("x/a", "", pass)
 	p.test("x/b", "", pass)
 	p.write(gateRecord, entry{"then", passed, "end-to-end/x/a", "c", 0, 3600, 120, "i", "p"}.String()+"\n")
-	p.write(timesPage, "before\n"+timesHead+"| old |\n\nafter\n")
-	p.run("gate --times", 0)
-	if page := p.read(timesPage); strings.Contains(page, "old") || !strings.HasSuffix(page, "| `end-to-end` | 2 | 1 | 60 | 2 |\n\nafter\n") {
-		t.Errorf("the page is:\n%s", page)
-	}
+	p.run("gate --times", 0, "    2        1      60     2  end-to-end\n")
 	p.run("gate end-to-end --for 45m", 0, "1 of 2 tests have not run")
 	p.ran("b")
 	p.run("gate --check", 1, "outdated: end-to-end/x/a")
