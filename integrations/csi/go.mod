@@ -24,7 +24,7 @@ require (
 	github.com/klauspost/compress v1.21.0 // indirect
 	github.com/klauspost/cpuid/v2 v2.4.0 // indirect
 	github.com/klauspost/reedsolomon v1.14.2 // indirect
-	github.com/moby/sys/mountinfo v0.7.2 // indirect
+	github.com/moby/sys/mountinfo v0.8.0 // indirect
 	github.com/pkg/xattr v0.4.12 // indirect
 	github.com/pojntfx/go-nbd v0.3.2 // indirect
 	go.uber.org/mock v0.6.0 // indirect

@@ -8,12 +8,13 @@ import (
 	"github.com/moby/sys/mountinfo"
 )
 
+// An overlay of many layers has a very long line, which must not hide the other mounts.
 func TestHolding(t *testing.T) {
 	mounts, err := mountinfo.GetMountsFromReader(strings.NewReader(`30 1 8:1 / / rw - ext4 /dev/sda1 rw
 31 30 8:16 / /srv rw - xfs /dev/sdb rw
 32 31 0:40 / /srv rw - tmpfs tmpfs rw
 33 32 0:41 / /srv/a\040b rw - btrfs /dev/sdc rw
-`), nil)
+34 30 0:42 / /merged rw - overlay overlay rw,lowerdir=`+strings.Repeat("/layer:", 10_000)+"/base\n"), nil)
 	if err != nil {
 		t.Fatal(err)
 	}
