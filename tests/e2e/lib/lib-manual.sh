@@ -9,6 +9,9 @@ instead() { page_rules+=(instead "$1" "$2"); } # PREFIX CODE
 fails() { page_rules+=(fails "$1" yes); }      # PREFIX
 settles() { page_rules+=(settles "$1" yes); }  # PREFIX
 
+# On a busy machine, these show a node that reports late as unknown.
+for page_command in status 'vdi list' 'vdi info' 'node list' 'cluster space'; do settles "sheep $page_command"; done
+
 # rule KIND prints what the stage has said about $page_command.
 rule() {
   local i
@@ -102,7 +105,7 @@ run_command() {
   local page_code page_check=as_shown
   page_code=$(rule before)
   [ -z "$page_code" ] || must "before ${page_command:0:50}" eval "$page_code"
-  [ -z "$(rule settles)" ] || page_check=settled
+  [[ -z $(rule settles) || -n ${UPDATE_DOCS:-} && -z $page_shown ]] || page_check=settled
   check "${page_command%%$'\n'*}" $page_check || page_shown=${page_printed:+$page_printed$'\n'}
   printf %s "$page_shown" | sed "s/ *$//; s/^./$page_indent&/" >>"$W/page"
 }

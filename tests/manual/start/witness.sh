@@ -2,4 +2,3 @@
 installed 2 --copies 2 --pgs 64
 machine 3 --witness
 joined 3
-settles "sheep status"
