@@ -67,7 +67,8 @@ func SharedEnd(ours, theirs *History) wire.Number {
 	case len(theirs.Terms) > 0 && Includes(theirs, ours.Last):
 		return ours.Last
 	case len(theirs.Terms) > 0:
-		common := LastCommon(ours.Terms, ours.Last.LSN, theirs.Terms, theirs.Last.LSN)
+		// A resync that broke off may have left starts of terms beyond our last entry.
+		common := min(ours.Last.LSN, LastCommon(ours.Terms, ours.Last.LSN, theirs.Terms, theirs.Last.LSN))
 		return wire.Number{Term: TermAt(ours.Terms, common), LSN: common}
 	// Its log is empty, or the cluster is below the level at which it shows its terms.
 	case Has(ours, theirs.Last):

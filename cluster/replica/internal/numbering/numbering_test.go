@@ -47,3 +47,13 @@ func TestSharedEnd(t *testing.T) {
 		}
 	}
 }
+
+// An older program took entry 4 of term 9 in a resync, without rewinding its log first.
+func TestSharedEndIsNeverBeyondOurLog(t *testing.T) {
+	ours := logOf("1111112")
+	ours.Last = wire.Number{Term: 9, LSN: 4}
+	ours.Terms = append(ours.Terms, ours.Last)
+	if got := SharedEnd(ours, logOf("11111111")); got.LSN > ours.Last.LSN {
+		t.Errorf("got %v", got)
+	}
+}
