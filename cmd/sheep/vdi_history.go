@@ -97,18 +97,67 @@ func (s *shell) vdiDelete(c *cli.Context) error {
 	case c.IsSet("id") && (!r.Purge || r.Snapshot != "" || strings.Contains(strings.Join(names, ""), ":") || r.WithSnapshots):
 		return usagef("sheep vdi delete: --id needs --purge, and takes neither -s nor --with-snapshots")
 	}
+	if err := s.refuseLooseTag(c, names, r); err != nil {
+		return err
+	}
 	for i, name := range names {
 		r := r
 		if r.Name = name; strings.Contains(name, ":") {
 			r.Name, r.Snapshot, _ = strings.Cut(name, ":")
 		}
-		if err := s.deleteOne(c, r); err != nil && i+1 < len(names) {
-			return fmt.Errorf("%w; not deleted either: %s", err, strings.Join(names[i+1:], ", "))
-		} else if err != nil {
-			return err
+		err := s.deleteOne(c, r)
+		if err == nil {
+			continue
+		}
+		if i+1 < len(names) {
+			err = fmt.Errorf("%w; not deleted either: %s", err, strings.Join(names[i+1:], ", "))
+		}
+		if i > 0 {
+			err = fmt.Errorf("%w; already deleted: %s", err, strings.Join(names[:i], ", "))
+		}
+		return err
+	}
+	return nil
+}
+
+// refuseLooseTag refuses `vdi delete vm monday` if monday is no VDI, but a snapshot of vm. The
+// command would delete vm, and only then fail. Other names that do not exist fail in their turn.
+func (s *shell) refuseLooseTag(c *cli.Context, names []string, r manage.DeleteRequest) error {
+	var m *state.Map // fetched only if a name is no VDI
+	for i, name := range names {
+		if i == 0 || r.Snapshot != "" || strings.Contains(name, ":") {
+			continue
+		}
+		_, err := s.find(c, name, "")
+		if err == nil {
+			continue
+		}
+		if m == nil {
+			if m, err = requestWithin(s, c, listTimeout, "Failed to delete "+strings.Join(names, ", "), (*manage.Client).Map); err != nil {
+				return err
+			}
+		}
+		if r.Purge && len(m.TrashOf(name)) > 0 || r.WithSnapshots && len(m.Snapshots(name)) > 0 {
+			continue // what a deleted VDI of that name has left
+		}
+		for _, earlier := range names[:i] {
+			if tag := cmp.Or(snapshotNamed(m, earlier, name), snapshotNamed(m, earlier, strings.TrimPrefix(name, "@"))); tag != "" {
+				return &coded{exitMissing, fmt.Sprintf("Nothing was deleted: %s is not a VDI, but a snapshot of %s; to delete the snapshot, write %s",
+					name, earlier, state.Quote(earlier+":"+tag))}
+			}
 		}
 	}
 	return nil
+}
+
+// snapshotNamed returns tag if a VDI has a snapshot with that tag or number, also in the trash, and
+// "" otherwise.
+func snapshotNamed(m *state.Map, name, tag string) string {
+	trashed := func(it state.TrashItem) bool { return it.Snapshot(tag) != nil }
+	if _, err := m.Lookup(name, tag); err == nil || slices.ContainsFunc(m.TrashOf(name), trashed) {
+		return tag
+	}
+	return ""
 }
 
 func (s *shell) deleteOne(c *cli.Context, r manage.DeleteRequest) error {
