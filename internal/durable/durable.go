@@ -6,10 +6,13 @@ package durable
 
 import (
 	"cmp"
+	"errors"
 	"io"
 	"io/fs"
 	"os"
 	"path/filepath"
+
+	"golang.org/x/sys/unix"
 
 	"github.com/sheepdog-go/sheepdog/objstore/vfs"
 )
@@ -34,6 +37,34 @@ func WriteFile(name string, data []byte, mode fs.FileMode) error {
 		return err
 	}
 	return publish(vfs.OS{}, osFile{f, mode}, f.Name(), name, data)
+}
+
+// RenameNew gives a synced file of the operating system a name that must not exist yet.
+func RenameNew(temp, name string) error {
+	err := os.Link(temp, name) // unlike a rename, it replaces nothing
+	if err == nil {
+		err = os.Remove(temp)
+	} else if !errors.Is(err, fs.ErrExist) {
+		err = renameUnlessTaken(temp, name)
+	}
+	if err != nil {
+		return err
+	}
+	return SyncDir(filepath.Dir(name))
+}
+
+// renameUnlessTaken is for file systems without hard links, such as exFAT and many shares.
+func renameUnlessTaken(temp, name string) error {
+	err := unix.Renameat2(unix.AT_FDCWD, temp, unix.AT_FDCWD, name, unix.RENAME_NOREPLACE)
+	if err == nil {
+		return nil
+	}
+	if _, absent := os.Lstat(name); absent == nil {
+		return &os.LinkError{Op: "rename", Old: temp, New: name, Err: unix.EEXIST}
+	} else if !errors.Is(absent, fs.ErrNotExist) {
+		return absent
+	}
+	return os.Rename(temp, name) // the file system does not know that flag either
 }
 
 // SyncDir makes the names in a directory of the operating system durable.
