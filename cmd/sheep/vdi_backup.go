@@ -2,12 +2,12 @@ package main
 
 import (
 	"bufio"
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"io/fs"
 	"os"
-	"path/filepath"
 	"strings"
 
 	"github.com/urfave/cli/v2"
@@ -38,13 +38,14 @@ func (s *shell) vdiBackup(c *cli.Context) error {
 		return accessOf(c).Direct(usagef("%s: choose a snapshot of %s with -s; %s takes one", c.Command.HelpName, name,
 			backup.Suggest("vdi snapshot", []string{name}, "-s", "TAG")))
 	}
-	toStdout := file == "" || file == "-"
+	toStdout := file == "" || file == "-" || isStream(file, "/dev/stdout", 1)
 	if toStdout && terminal(s.stdout) {
 		return usagef("%s: refusing to write a backup to a terminal: name a file, or redirect the output", c.Command.HelpName)
 	}
+	piped := retyped(c, []string{name})
 	if !toStdout {
-		if _, err := os.Lstat(file); err == nil {
-			return fmt.Errorf("Failed to back up %s: %s: %w", name, file, fs.ErrExist)
+		if err := s.checkNewFile(file, piped); err != nil {
+			return fmt.Errorf("Failed to back up %s: %s: %w", name, file, err)
 		}
 	}
 	if _, err := s.find(c, name, snap); err != nil {
@@ -69,9 +70,9 @@ func (s *shell) vdiBackup(c *cli.Context) error {
 			if err != nil {
 				return err
 			}
-			return s.save(ctx, src, w)
+			return cmp.Or(s.save(ctx, src, w), s.syncOutput())
 		}
-		return s.saveFile(ctx, src, file)
+		return explainTarget(s.saveFile(ctx, src, file), file, piped, "free some space and repeat the command, which continues "+file+partSuffix)
 	})
 	if errors.Is(err, backup.ErrUnrelated) || errors.Is(err, backup.ErrAlteredBase) {
 		err = fmt.Errorf("%w. Leave out -F to back up everything", err)
@@ -117,21 +118,13 @@ func (s *shell) saveFile(ctx context.Context, src *backup.Source, file string) e
 		}
 		return err
 	}
-	return publish(f, part, file)
-}
-
-// publish makes a file durable that is whole, and gives it its name.
-func publish(f *os.File, part, file string) error {
-	if err := f.Sync(); err != nil {
+	if err = f.Sync(); err == nil {
+		err = durable.RenameNew(part, file)
+	}
+	if err != nil {
 		return systemf("%w", err)
 	}
-	if err := os.Link(part, file); err != nil { // unlike a renaming it replaces nothing
-		return systemf("%w", err)
-	}
-	if err := os.Remove(part); err != nil {
-		return systemf("%w", err)
-	}
-	return durable.SyncDir(filepath.Dir(file))
+	return nil
 }
 
 func (s *shell) vdiRestoreCommand() *command {

@@ -6,12 +6,14 @@ import (
 	"fmt"
 	"io/fs"
 	"os"
+	"runtime/debug"
 	"strings"
 
 	"github.com/urfave/cli/v2"
 
 	"github.com/sheepdog-go/sheepdog/cluster/client"
 	"github.com/sheepdog-go/sheepdog/cluster/manage"
+	"github.com/sheepdog-go/sheepdog/cluster/state"
 	"github.com/sheepdog-go/sheepdog/internal/cli/cmdline"
 	"github.com/sheepdog-go/sheepdog/vdi/image"
 	"github.com/sheepdog-go/sheepdog/vdi/sheepdog"
@@ -43,6 +45,9 @@ func (s *shell) vdiImport(c *cli.Context) error {
 		return s.vdiImportSheepdog(c)
 	}
 	from, name, format := c.Args().Get(0), c.Args().Get(1), c.String("format")
+	if isStream(from, "/dev/stdin", 0) && !stored(s.in) { // a socket, or another user's pipe, cannot be opened again
+		from = "-"
+	}
 	keep, err := copiesOption(c)
 	if !continuesOutlived(c, name) {
 		err = cmp.Or(newName(name), err)
@@ -63,7 +68,7 @@ func (s *shell) vdiImport(c *cli.Context) error {
 	if usage, ok := err.(*coded); err == nil || ok && usage.code == exitUsage { // it names the command
 		return err
 	}
-	return fmt.Errorf("Failed to import %s as %s: %w", from, name, accessOf(c).Direct(err))
+	return fmt.Errorf("Failed to import %s as %s: %w", from, name, explainSource(c, accessOf(c).Direct(err), from, name))
 }
 
 // checkImport refuses a new VDI before its image is opened.
@@ -84,6 +89,10 @@ func (s *shell) checkImport(c *cli.Context, name string, keep redundancy) error 
 	return s.checkLayout(c, keep)
 }
 
+// streamGCPercent keeps the import of a stream, whose parts wait in memory, as small as that of a
+// file. The heap is mostly plain bytes, so a collection costs little.
+const streamGCPercent = 40
+
 func (s *shell) importImage(c *cli.Context, from, name string, keep redundancy) error {
 	encryption, keys, err := newEncryption(c, name)
 	if err != nil {
@@ -92,7 +101,7 @@ func (s *shell) importImage(c *cli.Context, from, name string, keep redundancy) 
 	bars := bars{s: s}
 	defer bars.end()
 	o := image.Options{Format: c.String("format"), OtherFiles: c.Bool("other-files"), Report: func(done uint64) { bars.report("unpacking", done, 0) },
-		Alive: s.waits.Advance}
+		Alive: s.waits.Advance, Warn: s.warn}
 	var im *image.Image
 	if from == "-" {
 		im, err = image.Read(c.Context, s.input(), o)
@@ -103,12 +112,19 @@ func (s *shell) importImage(c *cli.Context, from, name string, keep redundancy) 
 		return err
 	}
 	defer im.Close()
+	if im.Stream != nil {
+		defer debug.SetGCPercent(debug.SetGCPercent(streamGCPercent))
+	}
 	job, err := image.NewImport(c.Context, im)
 	if err != nil {
 		return err
 	}
 	return s.withClient(c, func(ctx context.Context, cl *client.Client, propose proposer) error {
-		return job.Run(ctx, &staging.Disk{Cluster: staging.On(cl, propose), Name: name, Class: c.String("class"), Code: keep.coding, Encryption: encryption, Keys: keys}, keep.copies, bars.report)
+		err := job.Run(ctx, &staging.Disk{Cluster: staging.On(cl, propose), Name: name, Class: c.String("class"), Code: keep.coding, Encryption: encryption, Keys: keys}, keep.copies, bars.report)
+		if err != nil && driveFull.MatchString(err.Error()) { // a tenant's quota has other words
+			err = fmt.Errorf("%w; a drive of the cluster is full, which `sheep node info` shows", err)
+		}
+		return err
 	})
 }
 
@@ -142,6 +158,9 @@ func (s *shell) vdiExport(c *cli.Context) error {
 	from := strings.TrimSuffix(name+":"+snap, ":")
 	info, absent := os.Stat(to)
 	device := absent == nil && to != "-" && info.Mode().Type() == fs.ModeDevice
+	if !device && isStream(to, "/dev/stdout", 1) {
+		to = "-"
+	}
 	file := to != "-" && !image.Remote(to) && !device
 	format, compression, err := image.OutputOf(to, given)
 	switch {
@@ -149,6 +168,8 @@ func (s *shell) vdiExport(c *cli.Context) error {
 		return usagef("%s: the snapshot's tag is empty", c.Command.HelpName)
 	case !file && given != "" && given != image.Raw:
 		return usagef("%s: only a file can have the format %s", c.Command.HelpName, given)
+	case image.URIOf(to) != "" && absent != nil:
+		return usagef("%s: write an NBD address as a URI: %s", c.Command.HelpName, state.Quote(image.URIOf(to)))
 	case file && err != nil:
 		return usagef("%s: %v", c.Command.HelpName, err)
 	case to == "-" && terminal(s.stdout):
@@ -158,24 +179,27 @@ func (s *shell) vdiExport(c *cli.Context) error {
 		return err
 	}
 	what := fmt.Sprintf("Failed to export %s to %s", from, to)
-	if _, err = s.find(c, name, snap); err == nil && file && absent == nil {
-		err = fmt.Errorf("%s: %w", what, fs.ErrExist)
+	piped := retyped(c, []string{name, "-"}, "format")
+	if _, err = s.find(c, name, snap); err == nil && file {
+		err = wrapFailure(what, s.checkNewFile(to, piped))
 	} else if err == nil && !file && to != "-" {
 		err = s.confirm(c, fmt.Sprintf("This overwrites %s with %s.", to, from))
 	}
 	if err != nil {
 		return err
 	}
-	return s.withDisk(c, what, name, snap, true, func(_ *client.Disk, source *image.Source) error {
+	return s.withDisk(c, what, name, snap, true, func(cl *client.Client, d *client.Disk, source *image.Source) error {
+		defer s.watchWriters(c, cl, d, to)()
 		bars := bars{s: s}
 		defer bars.end()
 		switch {
 		case file:
-			return source.ToFile(c.Context, to, format, compression, bars.report)
+			return explainTarget(source.ToFile(c.Context, to, format, compression, bars.report), to, piped,
+				"free some space, or end the name with .raw.zst, which needs the least")
 		case device:
 			return source.ToDevice(c.Context, to, bars.report)
 		case to == "-":
-			return source.WriteRange(c.Context, s.out, 0, source.Size, bars.report)
+			return cmp.Or(source.WriteRange(c.Context, s.out, 0, source.Size, bars.report), s.syncOutput())
 		}
 		return source.ToServer(c.Context, to, bars.report)
 	})

@@ -48,7 +48,7 @@ func (s *shell) importNow(c *cli.Context, from, given string, keep redundancy) e
 		if err != nil {
 			return err
 		}
-		im, err := image.Open(ctx, from, image.Options{Format: c.String("format"), OtherFiles: c.Bool("other-files"), InPlace: true})
+		im, err := image.Open(ctx, from, image.Options{Format: c.String("format"), OtherFiles: c.Bool("other-files"), InPlace: true, Warn: s.warn})
 		if err != nil {
 			return err
 		}

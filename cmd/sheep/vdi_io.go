@@ -102,7 +102,7 @@ func clientAt(ctx context.Context, addr string, token *access.Token, f func(ctx 
 }
 
 // withDisk opens a VDI. f also gets it as a source for copies.
-func (s *shell) withDisk(c *cli.Context, what, name, snap string, readOnly bool, f func(*client.Disk, *image.Source) error) error {
+func (s *shell) withDisk(c *cli.Context, what, name, snap string, readOnly bool, f func(*client.Client, *client.Disk, *image.Source) error) error {
 	v, err := s.find(c, name, snap)
 	if err != nil {
 		return err
@@ -115,7 +115,7 @@ func (s *shell) withDisk(c *cli.Context, what, name, snap string, readOnly bool,
 				source.Backend = func() nbd.Backend {
 					return vdi.NewBackend(cl, vdi.BackendOptions{Only: strings.TrimSuffix(name+":"+snap, ":"), ReadOnly: true, Keys: keys})
 				}
-				return f(d, source)
+				return f(cl, d, source)
 			})
 		})
 	}
@@ -148,16 +148,22 @@ func (s *shell) vdiRead(c *cli.Context) error {
 	if err != nil {
 		return err
 	}
-	return s.withDisk(c, "Failed to read VDI "+name, name, snap, true, func(_ *client.Disk, from *image.Source) error {
+	return s.withDisk(c, "Failed to read VDI "+name, name, snap, true, func(cl *client.Client, d *client.Disk, from *image.Source) error {
 		if offset >= from.Size {
 			return fmt.Errorf("offset %d is past its end at %d", offset, from.Size)
 		}
 		if whole || length > from.Size-offset {
 			length = from.Size - offset
 		}
+		if length > chunkBytes && !s.dog { // less is a look at the disk, not a copy of it
+			defer s.watchWriters(c, cl, d, c.Args().Tail()...)()
+		}
 		bar := s.dataProgress("reading", s.stdout)
 		defer bar.end()
-		return from.WriteRange(c.Context, s.out, offset, length, func(_ string, done, total uint64) { bar.set(int64(done), int64(total)) })
+		if err := from.WriteRange(c.Context, s.out, offset, length, func(_ string, done, total uint64) { bar.set(int64(done), int64(total)) }); err != nil {
+			return err
+		}
+		return s.syncOutput()
 	})
 }
 
@@ -172,7 +178,7 @@ func (s *shell) vdiWrite(c *cli.Context) error {
 		return err
 	}
 	name := c.Args().First()
-	return s.withDisk(c, "Failed to write VDI "+name, name, "", false, func(d *client.Disk, _ *image.Source) error {
+	return s.withDisk(c, "Failed to write VDI "+name, name, "", false, func(cl *client.Client, d *client.Disk, _ *image.Source) error {
 		if s.dog && offset <= d.Size() { // the original stops at the end
 			length = min(length, d.Size()-offset)
 		}
@@ -183,9 +189,16 @@ func (s *shell) vdiWrite(c *cli.Context) error {
 		if whole {
 			length, wanted = size-offset, math.MaxUint64
 		}
+		if f, ok := s.in.(*os.File); ok && !s.dog {
+			s.warn(image.InUse(f))
+		}
 		in, to, bars := image.Interruptible(c.Context, s.input(), wanted), vdi.NewStream(c.Context, d), bars{s: s}
 		defer bars.end()
-		written, err := image.Write(c.Context, to, in, offset, length, bars.report)
+		first := &firstBlock{Sink: to}
+		written, err := image.Write(c.Context, first, in, offset, length, bars.report)
+		if offset == 0 && !s.dog {
+			s.doubtImage(c, cl.Map().VDI(d.Vid()), first.bytes, written, whole && err == nil && written < length)
+		}
 		if end := offset + written; s.dog && err == nil && !whole && written < length {
 			// The original pads short input, but only within the object in which it ends.
 			zeros := make([]byte, min(length-written, objectBytes-end%objectBytes))
@@ -204,6 +217,36 @@ func (s *shell) vdiWrite(c *cli.Context) error {
 		}
 		return nil
 	})
+}
+
+// firstBlock keeps what is written to the beginning of a disk.
+type firstBlock struct {
+	image.Sink
+	bytes []byte
+}
+
+func (f *firstBlock) WriteAt(p []byte, off int64) (int, error) {
+	if off == 0 {
+		f.bytes = bytes.Clone(p[:min(len(p), client.BlockSize)])
+	}
+	return f.Sink.WriteAt(p, off)
+}
+
+// doubtImage warns if the bytes that `vdi write` has copied are not a complete raw disk.
+func (s *shell) doubtImage(c *cli.Context, v *state.VDI, head []byte, written uint64, toEnd bool) {
+	switch what, readable := image.Container(head[:min(len(head), image.HeadBytes)]); {
+	case readable:
+		encrypted := ""
+		if v != nil && v.Encryption != nil {
+			encrypted = "; give both the key, and the import --encrypt, to keep the data encrypted"
+		}
+		s.warn(accessOf(c).Direct(fmt.Errorf("stdin is %s, and was written as it is; to write the disk in it, give it to `sheep vdi import - NEW`, "+
+			"and pipe `sheep vdi read NEW` to this command%s", what, encrypted)).Error())
+	case what != "":
+		s.warn(fmt.Sprintf("stdin is %s, and was written as it is", what))
+	case toEnd && written > chunkBytes: // less may be a partition table alone
+		s.warn(image.Shortfall(head, written))
+	}
 }
 
 // dataProgress draws a bar, unless the data itself goes to the terminal; without a terminal it says

@@ -1,14 +1,14 @@
 package image
 
 import (
-	"bytes"
-	"cmp"
 	"context"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"os"
+	"syscall"
 	"time"
+
+	"golang.org/x/sys/unix"
 
 	"github.com/sheepdog-go/sheepdog/vdi/fill"
 )
@@ -34,46 +34,19 @@ func (im *Image) stamp() (string, error) {
 	return fmt.Sprintf("%d.%09d", last.Unix(), last.Nanosecond()), nil
 }
 
+// watch makes f the image's first part.
+func (im *Image) watch(f *os.File) (err error) {
+	im.parts = []*os.File{f}
+	im.firstStamp, err = im.stamp()
+	return err
+}
+
 // checkStamp fails if a file of the image was modified since it was opened.
 func (im *Image) checkStamp() error {
 	now, err := im.stamp()
 	if err == nil && now != im.firstStamp {
 		err = fmt.Errorf("%w: it was modified", fill.ErrChanged)
 	}
-	return err
-}
-
-// openParts adds the extents, backing files and data files of an image to its parts.
-func (im *Image) openParts(ctx context.Context) error {
-	var out bytes.Buffer
-	var chain []struct {
-		Filename string
-		Specific struct {
-			Data struct {
-				DataFile string `json:"data-file"`
-				Extents  []struct{ Filename string }
-			}
-		} `json:"format-specific"`
-	}
-	err := run(ctx, &out, im.passed, append([]string{"info", "--backing-chain", "--output=json"}, input(im.format, im.path)...)...)
-	if err = cmp.Or(err, json.Unmarshal(out.Bytes(), &chain)); err != nil {
-		return err
-	}
-	for i, layer := range chain {
-		names := []string{layer.Specific.Data.DataFile}
-		if i > 0 {
-			names = append(names, layer.Filename)
-		}
-		for _, extent := range layer.Specific.Data.Extents {
-			names = append(names, extent.Filename)
-		}
-		for _, name := range names {
-			if f, err := os.Open(name); err == nil { // it may be a URL, for which the samples remain
-				im.files, im.parts = append(im.files, f), append(im.parts, f)
-			}
-		}
-	}
-	im.firstStamp, err = im.stamp()
 	return err
 }
 
@@ -111,4 +84,32 @@ func (im *Image) fingerprint(ctx context.Context) *fill.Fingerprint {
 		return nil
 	}
 	return f
+}
+
+// qemuWrites reports whether a QEMU has the file or device open for writing. QEMU shows that by a
+// lock on one byte.
+func qemuWrites(f *os.File) bool {
+	const writeLockByte = 101
+	lock := unix.Flock_t{Type: unix.F_WRLCK, Start: writeLockByte, Len: 1}
+	return unix.FcntlFlock(f.Fd(), unix.F_OFD_GETLK, &lock) == nil && lock.Type != unix.F_UNLCK
+}
+
+// InUse returns a warning if a file or device may change while it is read, and "" otherwise.
+// qemu-img refuses such an image by itself, but it does not read raw ones or standard input.
+func InUse(f *os.File) string {
+	const consequence = ", so the VDI may get an inconsistent disk: "
+	info, err := f.Stat()
+	switch {
+	case err != nil || sequential(info):
+	case qemuWrites(f):
+		return "a running QEMU writes the image" + consequence + "stop its guest, or use a snapshot"
+	case info.Mode().Type() == os.ModeDevice:
+		exclusive, err := os.OpenFile(f.Name(), os.O_RDONLY|os.O_EXCL, 0)
+		if err == nil {
+			exclusive.Close()
+		} else if errors.Is(err, syscall.EBUSY) {
+			return "the device is mounted or in use" + consequence + "unmount it, or use a snapshot"
+		}
+	}
+	return ""
 }

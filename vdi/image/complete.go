@@ -38,11 +38,29 @@ func checkComplete(r io.ReaderAt, size int64, format string) error {
 	return f.err
 }
 
+// obstacle returns the reason for which qemu-img has refused a file, or nil if it finds none.
+// qemu-img itself says little more than "Invalid argument".
+func obstacle(r io.ReaderAt, size int64, format string) error {
+	const vdiDifferencing = 4
+	f := &bounded{r: r, size: uint64(size)}
+	switch {
+	case format == "vhdx" && string(f.read(0, 8)) == "vhdxfile":
+		return f.vhdxObstacle()
+	case format == "vdi" && le.Uint32(f.read(0x4c, 4)) == vdiDifferencing:
+		return errVirtualBoxSnapshot
+	case format == "vmdk" && f.vmdkCapacity() > 0 && len(f.vmdkDescriptor()) == 0:
+		return errors.New("it is only one extent of a vmdk: import its descriptor, the small .vmdk file beside it, with --other-files")
+	}
+	return nil
+}
+
 // bounded is a file that remembers the first access behind its end.
 type bounded struct {
 	r    io.ReaderAt
 	size uint64
 	err  error
+
+	dataFileBytes uint64 // what the tables of a qcow2 need of its data file
 }
 
 func (f *bounded) need(off, n uint64) {
@@ -65,7 +83,7 @@ func (f *bounded) read(off, n uint64) []byte {
 
 // qcow2 follows both levels of the cluster table (QEMU, docs/interop/qcow2).
 func (f *bounded) qcow2() {
-	const offsetMask, compressed, allZero, extendedL2 = 0x00ff_ffff_ffff_fe00, 1 << 62, 1, 1 << 4
+	const offsetMask, owned, compressed, allZero, extendedL2 = 0x00ff_ffff_ffff_fe00, 1 << 63, 1 << 62, 1, 1 << 4
 	h := f.read(0, 80)
 	version, shift, diskSize := be.Uint32(h[4:]), uint64(be.Uint32(h[20:])), be.Uint64(h[24:])
 	features, entryBytes := uint64(0), uint64(8)
@@ -75,8 +93,16 @@ func (f *bounded) qcow2() {
 	if string(h[:4]) != "QFI\xfb" || version < 2 || shift < 9 || shift > 21 {
 		return
 	}
+	if be.Uint32(h[32:]) != 0 && f.err == nil {
+		f.err = errors.New("it is an encrypted qcow2: decrypt it with `qemu-img convert --object secret,id=key,file=PASSPHRASE-FILE " +
+			"--image-opts driver=qcow2,encrypt.key-secret=key,file.filename=FILE plain.raw`, and import plain.raw")
+	}
 	if features&extendedL2 != 0 {
 		entryBytes = 16
+	}
+	needData := f.need
+	if features&qcow2DataFile != 0 {
+		needData = func(off, n uint64) { f.dataFileBytes = max(f.dataFileBytes, off+n) }
 	}
 	cluster := uint64(1) << shift
 	l1 := f.read(be.Uint64(h[40:]), 8*uint64(be.Uint32(h[36:])))
@@ -89,59 +115,19 @@ func (f *bounded) qcow2() {
 		for j := range cluster / entryBytes {
 			e, guest := be.Uint64(l2[j*entryBytes:]), (i*(cluster/entryBytes)+j)<<shift
 			switch {
-			case guest >= diskSize || features&qcow2DataFile != 0:
+			case guest >= diskSize:
 			case e&compressed != 0: // it need not fill its last sector
 				split := 62 - (shift - 8)
 				f.need(e&(1<<split-1)&^(sector-1), e>>split&(1<<(shift-8)-1)*sector+1)
-			case e&offsetMask == 0:
+			case e&(offsetMask|owned) == 0: // a data file has a cluster at offset 0
 			case entryBytes == 16:
 				if used := uint64(bits.Len32(be.Uint32(l2[j*16+12:]))); used > 0 {
-					f.need(e&offsetMask, min(used*cluster/32, diskSize-guest))
+					needData(e&offsetMask, min(used*cluster/32, diskSize-guest))
 				}
 			case e&allZero == 0:
-				f.need(e&offsetMask, min(cluster, diskSize-guest))
+				needData(e&offsetMask, min(cluster, diskSize-guest))
 			}
 		}
-	}
-}
-
-// vmdk follows the grain directory of a hosted sparse extent.
-func (f *bounded) vmdk() {
-	const compressed, atEnd, zeroGrain = 1 << 16, ^uint64(0), 1
-	if string(f.read(0, 4)) != "KDMV" {
-		return
-	}
-	h := f.read(0, sector)
-	if be.Uint64(h[56:]) == atEnd && f.size >= 2*sector { // a stream repeats the header before its end
-		if h = f.read(f.size-2*sector, sector); string(h[:4]) != "KDMV" {
-			f.need(f.size, 1)
-		}
-	}
-	capacity, grain, perTable := le.Uint64(h[12:]), le.Uint64(h[20:]), uint64(le.Uint32(h[44:]))
-	if capacity == 0 || capacity > 1<<48 || grain == 0 || grain > 1<<21 || perTable == 0 || perTable > 512 {
-		return
-	}
-	tables := (capacity + grain*perTable - 1) / (grain * perTable)
-	directory, last := f.read(le.Uint64(h[56:])*sector, 4*tables), uint64(0)
-	for i := uint64(0); i < tables && f.err == nil; i++ {
-		at := uint64(le.Uint32(directory[4*i:]))
-		if at == 0 {
-			continue
-		}
-		table := f.read(at*sector, 4*perTable)
-		for j := range perTable {
-			at, guest := uint64(le.Uint32(table[4*j:])), (i*perTable+j)*grain
-			switch {
-			case at <= zeroGrain || guest >= capacity:
-			case le.Uint32(h[8:])&compressed != 0:
-				last = max(last, at)
-			default:
-				f.need(at*sector, min(grain, capacity-guest)*sector)
-			}
-		}
-	}
-	if last > 0 { // a compressed grain begins with its place (8 bytes) and its length (4)
-		f.need(last*sector+12, uint64(le.Uint32(f.read(last*sector, 12)[8:])))
 	}
 }
 

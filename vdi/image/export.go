@@ -45,11 +45,8 @@ func (s *Source) ToFile(ctx context.Context, file, format, compression string, r
 	if err := s.fillFile(ctx, f, format, compression, report); err != nil {
 		return err
 	}
-	if err = f.Sync(); err == nil {
-		err = os.Link(f.Name(), file) // unlike a rename, it replaces nothing
-	}
-	if err == nil {
-		err = durable.SyncDir(filepath.Dir(file))
+	if err = cmp.Or(f.Sync(), f.Close()); err == nil {
+		err = durable.RenameNew(f.Name(), file)
 	}
 	if err != nil {
 		return &SystemError{err}
@@ -77,18 +74,24 @@ func (s *Source) fillFile(ctx context.Context, f *os.File, format, compression s
 	return CompressFile(ctx, f, compression, plain, func(done, size uint64) { report("compressing", done, size) })
 }
 
-// ToServer overwrites an export of an NBD server.
+// ToServer overwrites an export of an NBD server. qemu-img ignores the result of its last flush, and
+// a server may end with its first connection, so each write has to be durable by itself.
 func (s *Source) ToServer(ctx context.Context, uri string, report Report) error {
-	return s.convert(ctx, uri, []string{"-n", "-W", "-m", "16", "-O", Raw}, report)
+	return s.convert(ctx, uri, []string{"-n", "-t", "writethrough", "-W", "-m", "16", "-O", Raw}, report)
 }
 
 // ToDevice overwrites the beginning of a block device, holes included.
 func (s *Source) ToDevice(ctx context.Context, device string, report Report) error {
 	f, err := os.OpenFile(device, os.O_WRONLY|os.O_EXCL, 0) // refused while it is mounted
-	if err != nil {
+	if errors.Is(err, syscall.EBUSY) {
+		return fmt.Errorf("%w: it is mounted, or in use by LVM or RAID; `lsblk` shows that", err)
+	} else if err != nil {
 		return err
 	}
 	defer f.Close()
+	if qemuWrites(f) {
+		return errors.New("a running QEMU writes the device: stop its guest first")
+	}
 	size, err := f.Seek(0, io.SeekEnd)
 	if err != nil {
 		return err

@@ -63,7 +63,7 @@ const (
 
 var kinds = []kind{
 	{"qcow2", ".qcow2", 0, []string{"QFI\xfb"}, ""},
-	{"vmdk", ".vmdk", 0, []string{"KDMV", "COWD", "# Disk DescriptorFile"}, ""},
+	{"vmdk", ".vmdk", 0, []string{vmdkHosted, vmdkVMFS, "# Disk DescriptorFile"}, ""},
 	{"vhd", ".vhd .vpc", 0, []string{vhdCookie}, ""},
 	{"vhdx", ".vhdx", 0, []string{"vhdxfile"}, ""},
 	{"vdi", ".vdi", 0x40, []string{"\x7f\x10\xda\xbe"}, ""},
@@ -87,8 +87,13 @@ var kinds = []kind{
 	{"a Parallels image", ".hds", 0, []string{"WithoutFreeSpace", "WithouFreSpacExt"}, convertIt},
 	{"a Bochs image", "", 0, []string{"Bochs Virtual HD Image"}, convertIt},
 	{"an Apple disk image", ".dmg", 0, nil, convertIt},
+	{"an Apple sparse image", ".asif .sparseimage", 0, []string{"shdw\x00\x00\x00\x01", "sprs\x00\x00\x00"}, "convert it to a raw image on a Mac first"},
 	{"an Android sparse image", ".simg", 0, []string{"\x3a\xff\x26\xed"}, "convert it with simg2img first"},
 	{"a Proxmox VE backup", ".vma", 0, []string{"VMA\x00"}, restoreIt},
+	{"a Veeam backup", ".vbk .vib .vrb", 0, nil, restoreIt},
+	{"an Acronis or Macrium backup", ".tib .tibx .mrimg .mrimgx", 0, nil, restoreIt},
+	{"a ZFS stream", "", 8, []string{"\xac\xcb\xba\xf5\x02\x00\x00\x00"}, "receive it with `zfs receive`, and import the volume"},
+	{"an encrypted file", "", 0, []string{"age-encryption.org/v1\n", "Salted__", "-----BEGIN PGP MESSAGE"}, "decrypt it first"},
 	{"a partclone image", "", 0, []string{"partclone-image"}, restoreIt},
 	{"a Windows imaging file", ".wim", 0, []string{"MSWIM\x00"}, restoreIt},
 	{"an export of Ceph RBD", "", 0, []string{"rbd diff v", "rbd image v2"}, restoreIt},
@@ -115,6 +120,19 @@ func byContent(head []byte) *kind {
 		return &kind{name: "a web page or other text", refusal: "perhaps its download failed"}
 	}
 	return nil
+}
+
+// Container describes a file that begins so, such as "a qcow2 file". It returns "" for what may be
+// the bytes of a disk. readable says that an import would take the disk out of it.
+func Container(head []byte) (what string, readable bool) {
+	switch k := byContent(head); {
+	case k == nil:
+		return "", false
+	case k.refusal != "":
+		return k.name, false
+	default:
+		return "a " + k.name + " file", true
+	}
 }
 
 // byName returns the kind that a file's name ends with, or nil.
@@ -201,7 +219,7 @@ func NamesFiles(r io.ReaderAt, format string) (bool, error) {
 		extended := binary.BigEndian.Uint32(head[4:]) >= 3
 		return backing != 0 || extended && binary.BigEndian.Uint64(head[72:])&qcow2DataFile != 0, nil
 	case "vmdk":
-		alone := bytes.HasPrefix(head, []byte("COWD")) || bytes.HasPrefix(head, []byte("KDMV")) && binary.LittleEndian.Uint64(head[12:]) != 0
+		alone := bytes.HasPrefix(head, []byte(vmdkVMFS)) || bytes.HasPrefix(head, []byte(vmdkHosted)) && binary.LittleEndian.Uint64(head[12:]) != 0
 		return !alone || bytes.Contains(head[:n], []byte("parentFileNameHint")), nil
 	}
 	return false, nil

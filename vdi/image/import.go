@@ -5,6 +5,7 @@ import (
 	"errors"
 	"io"
 	"slices"
+	"sync"
 
 	"github.com/sheepdog-go/sheepdog/cluster/client"
 	"github.com/sheepdog-go/sheepdog/cluster/state"
@@ -12,8 +13,12 @@ import (
 	"github.com/sheepdog-go/sheepdog/vdi/staging"
 )
 
-// growBytes is by how much a VDI grows at a time when the image's size is not known.
-const growBytes = 32 << 20
+const (
+	// growBytes is by how much a VDI grows at a time when the image's size is not known.
+	growBytes = 8 << 20
+	// partsMax are in memory: one is written, one waits for the VDI to grow, and one is read.
+	partsMax = 3
+)
 
 // Import is an image whose import can begin.
 type Import struct {
@@ -53,7 +58,11 @@ func (job *Import) copy(ctx context.Context, d *staging.Disk, disk *client.Disk,
 		_, err := Write(ctx, blank{vdi.NewStream(ctx, disk)}, boundFile{ctx, job.image.File}, 0, job.size, report)
 		return err
 	case job.pipe != nil:
-		return job.pipe.fill(ctx, d, disk, report)
+		err := job.pipe.fill(ctx, d, disk, report)
+		if err == nil {
+			job.image.warn(Shortfall(job.image.head, disk.Size()))
+		}
+		return err
 	}
 	uri, stop, err := Serve(ctx, vdi.NewBackend(d.Client, vdi.BackendOptions{Only: state.RestoringName(d.Name), Identity: disk.Identity(), Thin: true, Keys: d.Keys}))
 	if err != nil {
@@ -70,6 +79,7 @@ func (job *Import) copy(ctx context.Context, d *staging.Disk, disk *client.Disk,
 type pipe struct {
 	first []byte // the part that was read to see what it is
 	parts chan part
+	free  chan []byte // the buffers of parts that were written; nil: one that is yet to be made
 }
 
 // part is growBytes of them, or less at the end.
@@ -79,11 +89,20 @@ type part struct {
 }
 
 func newPipe(ctx context.Context, in io.Reader) *pipe {
-	p := &pipe{parts: make(chan part)}
+	p := &pipe{parts: make(chan part), free: make(chan []byte, partsMax)}
+	for range partsMax {
+		p.free <- nil
+	}
 	go func() {
 		defer close(p.parts)
 		for more := true; more; {
-			buf := make([]byte, growBytes)
+			var buf []byte
+			select {
+			case buf = <-p.free:
+			case <-ctx.Done():
+				return
+			}
+			buf = slices.Grow(buf[:0], growBytes)[:growBytes]
 			n, err := io.ReadFull(in, buf)
 			more = err == nil
 			if errors.Is(err, io.EOF) || errors.Is(err, io.ErrUnexpectedEOF) {
@@ -109,14 +128,15 @@ func (p *pipe) next(ctx context.Context) ([]byte, error) {
 	}
 }
 
-// roomForNext has the disk grow by the next part, which begins where the disk ends.
+// roomForNext has the disk grow to the end of the next part, which begins at this offset. Each
+// growth changes the cluster map, so that for zeros is left to the next data, or to the end.
 func (p *pipe) roomForNext(ctx context.Context, d *staging.Disk, disk *client.Disk, at uint64) part {
 	bytes, err := p.next(ctx)
-	if err != nil || len(bytes) == 0 {
-		return part{nil, err}
+	if n, zeros := alike(bytes, at); err != nil || zeros && n == len(bytes) {
+		return part{bytes, err}
 	}
 	size, err := state.RoundSize(at + uint64(len(bytes)))
-	if err == nil {
+	if err == nil && size > disk.Size() {
 		err = d.Grow(ctx, disk, size)
 	}
 	return part{bytes, err}
@@ -130,12 +150,15 @@ func (p *pipe) fill(ctx context.Context, d *staging.Disk, disk *client.Disk, rep
 		for len(next.bytes) > 0 && next.err == nil && ctx.Err() == nil {
 			coming, end := make(chan part, 1), done+uint64(len(next.bytes))
 			go func() { coming <- p.roomForNext(ctx, d, disk, end) }()
+			var writes sync.WaitGroup
 			for chunk := range slices.Chunk(next.bytes, chunkBytes) {
 				off := done
-				run(func() error { return put(to, chunk, off) })
+				writes.Add(1)
+				run(func() error { defer writes.Done(); return put(to, chunk, off) })
 				done += uint64(len(chunk))
 				report("", done, 0)
 			}
+			go func(buf []byte) { writes.Wait(); p.free <- buf }(next.bytes)
 			next = <-coming
 		}
 		return next.err

@@ -65,7 +65,9 @@ func (im *Image) openDisk(ctx context.Context) (fill.Disk, error) {
 	again := &Image{Size: im.Size, format: Raw, path: im.path, cancel: func() {}}
 	if !Remote(im.path) {
 		var err error
-		if again, err = Open(ctx, im.path, im.o); err != nil {
+		quiet := im.o
+		quiet.Warn = nil
+		if again, err = Open(ctx, im.path, quiet); err != nil {
 			return fill.Disk{}, err
 		}
 	}
@@ -166,7 +168,7 @@ func (im *Image) fileReader() func(ctx context.Context, p []byte, off uint64) er
 
 // export has qemu-nbd serve the image until Close, or until this process dies.
 func (im *Image) export(ctx context.Context) (uri string, err error) {
-	dir, err := os.MkdirTemp("", "sheep-")
+	dir, err := socketDir()
 	if err != nil {
 		return "", err
 	}
@@ -187,7 +189,7 @@ func (im *Image) export(ctx context.Context) (uri string, err error) {
 		default:
 		}
 		if listens(socket) {
-			return "nbd+unix:///?socket=" + url.QueryEscape(socket), nil
+			return socketURI(socket, ""), nil
 		}
 		if err := wait.Sleep(ctx, socketPoll); err != nil {
 			return "", err

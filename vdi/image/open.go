@@ -11,7 +11,9 @@ import (
 	"math"
 	"os"
 	"path/filepath"
+	"regexp"
 	"slices"
+	"strings"
 	"syscall"
 
 	"github.com/sheepdog-go/sheepdog/vdi/backup/flow"
@@ -31,6 +33,7 @@ type Options struct {
 	InPlace    bool              // refuse what would be unpacked, with ErrSequential
 	Report     func(done uint64) // is told how many bytes were unpacked to a temporary file
 	Alive      func()            // is called each second in which qemu-img works on a copy
+	Warn       func(text string) // is told why the disk may be wrong, where that cannot be known
 }
 
 // Image is an opened image. Its disk is read from File or Stream if one is set, or else by CopyTo.
@@ -46,6 +49,8 @@ type Image struct {
 	files   []*os.File // to be closed
 	closers []func()   // to be called, the last one first
 	cancel  context.CancelFunc
+
+	head []byte // of a Stream
 
 	parts      []*os.File // the files that hold the image, whose changes count
 	firstStamp string     // theirs when they were opened
@@ -75,49 +80,30 @@ func open(ctx context.Context, name string, o Options) (*Image, error) {
 		if err != nil {
 			return err
 		}
-		im.files, im.parts = append(im.files, f), []*os.File{f}
-		if im.firstStamp, err = im.stamp(); err != nil {
+		im.files = append(im.files, f)
+		if err := im.watch(f); err != nil {
 			return err
 		}
 		return im.openFile(ctx, f)
 	})
 }
 
-// openExport measures the disk of an NBD server, and refuses one that is the file of an image.
-func (im *Image) openExport(ctx context.Context) (err error) {
-	ctx, cancel := context.WithTimeoutCause(ctx, nbdGreetingMax, errNoAnswer)
-	defer cancel()
-	if im.Size, err = Size(ctx, Raw, im.path); err != nil || im.o.Format == Raw || im.Size < sector {
-		return err
+// warn passes on a warning, unless it is "".
+func (im *Image) warn(text string) {
+	if im.o.Warn != nil && text != "" {
+		im.o.Warn(text)
 	}
-	c, err := dialNBD(ctx, im.path)
-	if err != nil {
-		return context.Cause(ctx) // qemu-img knows older protocols too
-	}
-	defer c.close()
-	head, tail := make([]byte, HeadBytes), make([]byte, sector)
-	var k *kind
-	if c.readAt(ctx, head, 0) == nil { // an unreadable sector shows later
-		k = byContent(head)
-	}
-	if k == nil && c.size >= sector && c.readAt(ctx, tail, c.size-sector) == nil && footerOf(tail, c.size-sector) {
-		k = byName(".vhd")
-	}
-	switch {
-	case k == nil:
-		return context.Cause(ctx)
-	case k.isFormat():
-		return fmt.Errorf("the export is the file of a %s image, not the disk in it: import that file, or serve its disk with `qemu-nbd -r -t -e 0 -f %s FILE` %s",
-			k.name, driver(k.name), rawHint)
-	case k.refusal != "":
-		return fmt.Errorf("the export is %s: %s %s", k.name, k.refusal, rawHint)
-	}
-	return fmt.Errorf("the export is a %s file, not a disk: import that file %s", k.name, rawHint)
 }
 
 // Read opens an image that can be read only once.
 func Read(ctx context.Context, in io.Reader, o Options) (*Image, error) {
 	return opened(ctx, o, func(ctx context.Context, im *Image) error {
+		if f, ok := in.(*os.File); ok { // it may be redirected from a file
+			if err := im.watch(f); err != nil {
+				return err
+			}
+			im.warn(InUse(f))
+		}
 		return im.unpack(ctx, pipeFrom(ctx, in, math.MaxInt64), "", 0)
 	})
 }
@@ -183,11 +169,25 @@ func (im *Image) openFile(ctx context.Context, f *os.File) error {
 	if !slices.Contains(Formats, im.format) {
 		return im.unpack(ctx, boundFile{ctx, f}, f.Name(), 0)
 	}
-	// An absolute path is never taken for one of QEMU's protocols.
-	if im.path, err = filepath.Abs(f.Name()); err != nil {
+	if im.path, err = pathOf(f); err != nil {
 		return err
 	}
 	return im.examine(ctx, f)
+}
+
+var ownDescriptor = regexp.MustCompile(`^/(dev/stdin|(dev|proc/self)/fd/\d+)$`)
+
+// pathOf returns a path by which other programs can open a file. It is absolute, and therefore
+// never taken for one of QEMU's protocols.
+func pathOf(f *os.File) (string, error) {
+	path, err := filepath.Abs(f.Name())
+	if err != nil || !ownDescriptor.MatchString(path) {
+		return path, err
+	}
+	if path, err = filepath.EvalSymlinks(path); err != nil { // the file has no name any more
+		return fmt.Sprintf("/proc/%d/fd/%d", os.Getpid(), f.Fd()), nil
+	}
+	return path, nil
 }
 
 // examine checks a file that holds the image itself, and measures its disk.
@@ -204,6 +204,8 @@ func (im *Image) examine(ctx context.Context, f *os.File) error {
 	}
 	if im.format == Raw {
 		im.File, im.Size = f, uint64(size)
+		im.warn(InUse(f))
+		im.warn(Shortfall(headOf(f), im.Size))
 		return nil
 	}
 	names, err := NamesFiles(f, im.format)
@@ -217,14 +219,25 @@ func (im *Image) examine(ctx context.Context, f *os.File) error {
 		return errors.New("the image names other files, whose bytes would be read too: --other-files allows it, if you trust the image's source")
 	}
 	if im.Size, err = Size(ctx, im.format, im.path, im.passed...); err != nil {
+		return cmp.Or(context.Cause(ctx), obstacle(f, size, im.format), im.explain(err))
+	}
+	if err := checkSize(f, size, im.format, im.Size); err != nil || !names {
 		return err
 	}
-	if names {
-		if err := im.openParts(ctx); err != nil {
-			return err
-		}
+	return im.openParts(ctx, f)
+}
+
+// explain adds the way out to an error of qemu-img.
+func (im *Image) explain(err error) error {
+	switch missing := strings.Contains(err.Error(), "No such file or directory"); {
+	case strings.Contains(err.Error(), `"write" lock`):
+		return fmt.Errorf("a running QEMU writes the image: stop its guest, or import a snapshot (%w)", err)
+	case missing && im.passed != nil:
+		return fmt.Errorf("a part of the image is missing: an image from a pipe or an archive has no files beside it, so unpack it beside its parts, and import that file (%w)", err)
+	case missing:
+		return fmt.Errorf("a part of the image is missing: copy it to the place that the image names (%w)", err)
 	}
-	return checkSize(f, size, im.format, im.Size)
+	return err
 }
 
 // unpack removes the wrappings of a stream. A raw disk stays a stream. Other images go to a
@@ -234,11 +247,12 @@ func (im *Image) unpack(ctx context.Context, in io.Reader, name string, layers i
 		return ErrSequential
 	}
 	r := bufio.NewReaderSize(in, chunkBytes)
-	head, err := r.Peek(HeadBytes)
+	head, err := r.Peek(tableHeadBytes)
 	if err != nil && err != io.EOF {
 		return err
 	}
-	if im.format, err = im.detect(head, name); err != nil {
+	im.head = bytes.Clone(head)
+	if im.format, err = im.detect(head[:min(len(head), HeadBytes)], name); err != nil {
 		return err
 	}
 	switch {

@@ -10,6 +10,7 @@ import (
 	"io"
 	"os"
 	"os/exec"
+	"regexp"
 	"strings"
 	"syscall"
 	"time"
@@ -101,7 +102,19 @@ func run(ctx context.Context, out io.Writer, open []*os.File, args ...string) er
 		return context.Cause(ctx)
 	}
 	if text := strings.TrimSpace(said.String()); text != "" {
-		return errors.New(text)
+		return qemuError(laterFailures.ReplaceAllString(text, "$1"))
 	}
 	return fmt.Errorf("qemu-img: %w", err)
+}
+
+// laterFailures matches the errors of the requests that ran beside the first one that failed.
+var laterFailures = regexp.MustCompile(`(qemu-img: error while .*)(\nqemu-img: error while .*)+`)
+
+// qemuError is what qemu-img has printed.
+type qemuError string
+
+func (e qemuError) Error() string { return string(e) }
+
+func (e qemuError) Is(target error) bool {
+	return target == syscall.ENOSPC && strings.Contains(string(e), "No space left on device")
 }

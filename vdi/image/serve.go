@@ -3,10 +3,9 @@ package image
 import (
 	"context"
 	"errors"
-	"net/url"
+	"fmt"
 	"os"
 	"path/filepath"
-	"regexp"
 	"time"
 
 	"github.com/sheepdog-go/sheepdog/nbd"
@@ -15,14 +14,23 @@ import (
 // stopTimeout bounds how long a server's last client may take to leave.
 const stopTimeout = 15 * time.Second
 
-var remote = regexp.MustCompile(`^nbd(\+tcp|\+unix)?://`)
-
-// Remote says that an image is a disk of an NBD server.
-func Remote(name string) bool { return remote.MatchString(name) }
+// socketDir makes a private directory for a unix socket.
+func socketDir() (string, error) {
+	const parentBytesMax = 80 // a socket's path has at most 107
+	parent := os.TempDir()
+	if len(parent) > parentBytesMax {
+		parent = "/tmp"
+	}
+	dir, err := os.MkdirTemp(parent, "sheep-")
+	if err != nil {
+		return "", fmt.Errorf("make a temporary directory: %w; TMPDIR names another place for it", err)
+	}
+	return dir, nil
+}
 
 // Serve has other programs of this user reach a disk by uri, until stop is called.
 func Serve(ctx context.Context, b nbd.Backend) (uri string, stop func() error, err error) {
-	dir, err := os.MkdirTemp("", "sheep-")
+	dir, err := socketDir()
 	if err != nil {
 		return "", nil, err
 	}
@@ -47,5 +55,5 @@ func Serve(ctx context.Context, b nbd.Backend) (uri string, stop func() error, e
 		<-served
 		return errors.Join(err, os.RemoveAll(dir))
 	}
-	return "nbd+unix:///?socket=" + url.PathEscape(socket), stop, nil
+	return socketURI(socket, ""), stop, nil
 }

@@ -1,0 +1,168 @@
+package main
+
+import (
+	"errors"
+	"fmt"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"regexp"
+	"slices"
+	"strings"
+	"syscall"
+	"time"
+
+	"github.com/urfave/cli/v2"
+
+	"github.com/sheepdog-go/sheepdog/cluster/client"
+	"github.com/sheepdog-go/sheepdog/cluster/manage"
+	"github.com/sheepdog-go/sheepdog/vdi/backup"
+	"github.com/sheepdog-go/sheepdog/vdi/image"
+)
+
+// This file has what import, export, read, write and backup share: the files, devices and pipes at
+// their other end, and the advice about them.
+
+// retyped is the running command with other arguments, as a shell takes it. It keeps the options,
+// except those that are named.
+func retyped(c *cli.Context, args []string, without ...string) string {
+	var options []string
+	for _, flag := range c.Command.Flags {
+		switch name := flag.Names()[0]; {
+		case !c.IsSet(name) || slices.Contains(without, name):
+		case c.Value(name) == true:
+			options = append(options, "--"+name)
+		default:
+			options = append(options, "--"+name+"="+backup.Quote(c.String(name)))
+		}
+	}
+	if slices.ContainsFunc(args, func(arg string) bool { return arg != "-" && strings.HasPrefix(arg, "-") }) {
+		options = append(options, "--")
+	}
+	words := append([]string{c.Command.HelpName}, options...)
+	for _, arg := range args {
+		words = append(words, backup.Quote(arg))
+	}
+	return strings.Join(words, " ")
+}
+
+// warn prints a warning, unless it is "".
+func (s *shell) warn(text string) {
+	if text != "" {
+		fmt.Fprintf(s.err, "Warning: %s\n", text)
+	}
+}
+
+// isStream reports whether a name such as /dev/stdin stands for the stream with this number.
+func isStream(name, device string, fd int) bool {
+	return name == device || name == fmt.Sprint("/dev/fd/", fd) || name == fmt.Sprint("/proc/self/fd/", fd)
+}
+
+// stored reports whether a stream is a regular file or a block device.
+func stored(stream any) bool {
+	f, ok := stream.(*os.File)
+	if !ok {
+		return false
+	}
+	info, err := f.Stat()
+	return err == nil && (info.Mode().IsRegular() || info.Mode().Type() == fs.ModeDevice)
+}
+
+// syncOutput makes the data on stdout durable, if that is a file or a device. A full share or a
+// failing drive reports its error only then.
+func (s *shell) syncOutput() error {
+	if err := s.out.Flush(); err != nil || !stored(s.stdout) {
+		return err
+	}
+	if err := s.stdout.(*os.File).Sync(); !errors.Is(err, syscall.EINVAL) { // not every file system can
+		return err
+	}
+	return nil
+}
+
+var (
+	otherAddress = regexp.MustCompile(`^([a-z][a-z0-9+]*://|rbd:)`)
+	webAddress   = regexp.MustCompile(`^(https?|ftps?)://`)
+)
+
+// explainSource says how to import from an address that was taken for the name of a file.
+func explainSource(c *cli.Context, err error, from, name string) error {
+	if path, ok := errors.AsType[*fs.PathError](err); !ok || path.Path != from || !errors.Is(err, fs.ErrNotExist) {
+		return err
+	}
+	switch uri := image.URIOf(from); {
+	case uri != "":
+		return fmt.Errorf("%w; write an NBD address as a URI: `%s`", err, retyped(c, []string{uri, name}))
+	case webAddress.MatchString(from):
+		return fmt.Errorf("%w; sheep does not download, but reads a pipe: `curl -fL %s | %s`", err, backup.Quote(from),
+			retyped(c, []string{"-", name}, nowFlag.Name, importBandwidthFlag.Name, sameDataFlag.Name))
+	case otherAddress.MatchString(from):
+		return fmt.Errorf("%w; sheep does not read such addresses: download the file, or serve the disk with `qemu-nbd -r -t -e 0` and import its nbd:// address", err)
+	}
+	return err
+}
+
+// checkNewFile refuses the name of a file that exists, or that is meant as an address. piped is the
+// command that writes the same to stdout.
+func (s *shell) checkNewFile(file, piped string) error {
+	if _, err := os.Lstat(file); err == nil {
+		if info, err := os.Stat(file); err == nil && !info.Mode().IsRegular() && !info.IsDir() {
+			return fmt.Errorf("%w; to write to a pipe or a device, use `%s >%s`", fs.ErrExist, piped, backup.Quote(file))
+		}
+		return fs.ErrExist
+	}
+	dir, _ := filepath.Abs(filepath.Dir(file))
+	switch _, absent := os.Stat(dir); {
+	case image.URIOf(file) != "" || absent != nil && otherAddress.MatchString(file):
+		return systemf("it is an address, but not one that this command writes to: name a file, or pipe `%s` to another program", piped)
+	case absent == nil && strings.HasPrefix(dir+"/", "/dev/") && !strings.HasPrefix(dir+"/", "/dev/shm/"):
+		s.warn(fmt.Sprintf("there is no device %s, so this writes a file of that name, which a reboot removes", file))
+	}
+	return nil
+}
+
+// Errors of qemu-img and xz are only text.
+var (
+	driveFull    = regexp.MustCompile(`(?i)no space left on device|disk quota exceeded`)
+	fileTooLarge = regexp.MustCompile(`(?i)file too large|file size limit exceeded`)
+)
+
+// explainTarget adds the way out to an error of writing a file. whenFull is that for a full drive.
+func explainTarget(err error, file, piped, whenFull string) error {
+	switch {
+	case err == nil:
+		return nil
+	case fileTooLarge.MatchString(err.Error()):
+		return fmt.Errorf("%w; `ulimit -f` or the file system limits the size of a file, as FAT32 does to 4 GiB: write pieces with `%s | split -b 2G - %s`, which cat joins again",
+			err, piped, backup.Quote(absolute(file)+"."))
+	case driveFull.MatchString(err.Error()):
+		return fmt.Errorf("%w; %s", err, whenFull)
+	}
+	return err
+}
+
+// watchWriters warns if a VDI has a writer, since its copy would show no single moment. The
+// function that it returns warns if one has come since. rest are the arguments after the VDI's name.
+func (s *shell) watchWriters(c *cli.Context, cl *client.Client, d *client.Disk, rest ...string) (atEnd func()) {
+	before := cl.Map().VDI(d.Vid())
+	if before == nil || before.SnapID != 0 {
+		return func() {}
+	}
+	warn := func(why string) {
+		snapshot := before.Name + ":copy-" + time.Now().Format("20060102-150405")
+		take := accessOf(c).Direct(errors.New(backup.Suggest("vdi snapshot", []string{snapshot})))
+		s.warn(fmt.Sprintf("%s %s, so the copy may mix data of different times; for a consistent one, run %v and `%s`",
+			before.Name, why, take, retyped(c, append([]string{snapshot}, rest...))))
+	}
+	if writers := manage.OwnersOf(cl.Map().SessionsOf(before.Vid)); len(writers) > 0 {
+		warn("is being written by " + strings.Join(writers, ", "))
+		return func() {}
+	}
+	return func() {
+		m := cl.Map()
+		now := m.VDI(d.Vid())
+		if len(m.SessionsOf(d.Vid())) > 0 || now != nil && now.SessGen != before.SessGen {
+			warn("was opened for writing meanwhile")
+		}
+	}
+}
