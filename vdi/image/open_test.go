@@ -148,17 +148,32 @@ func FuzzCheckComplete(f *testing.F) {
 	qcow2[23], qcow2[28], qcow2[39], qcow2[46], qcow2[518] = 9, 1, 1, 2, 4
 	copy(vmdk, "KDMV")
 	vmdk[13], vmdk[20], vmdk[45], vmdk[56], vmdk[512] = 1, 8, 1, 1, 2
-	for _, seed := range [][]byte{nil, qcow2, vmdk, []byte(vhdCookie), []byte("RW 8 FLAT a\n"), []byte(manifest("a.vmdk"))} {
+	vmfs, seSparse, mbr := make([]byte, 2048), make([]byte, 2048), make([]byte, 2048)
+	copy(vmfs, vmdkVMFS)
+	vmfs[13], vmfs[16], vmfs[20], vmfs[24], vmfs[512] = 1, 1, 1, 1, 2
+	copy(seSparse, vmdkSESparse)
+	seSparse[128], seSparse[136], seSparse[144], seSparse[519] = 1, 1, 2, 0x10
+	copy(mbr[510:], "\x55\xaaEFI PART")
+	mbr[450] = 0xee
+	for _, seed := range [][]byte{nil, qcow2, vmdk, vmfs, seSparse, mbr, []byte("vhdxfile"), []byte("nbd:unix:/a:exportname=b"),
+		[]byte(vhdCookie), []byte("RW 8 FLAT a\n"), []byte(manifest("a.vmdk"))} {
 		f.Add(seed)
 	}
 	f.Fuzz(func(t *testing.T, b []byte) {
 		Detect(b, "")
 		manifestDisks(b)
 		damagedMember(b)
+		partitionsEnd(b)
+		if uri := URIOf(string(b)); uri != "" && !Remote(uri) {
+			t.Errorf("%q is no NBD address", uri)
+		}
 		fixedVHD(bytes.NewReader(b), int64(len(b)))
 		for _, format := range Formats {
 			if err := checkComplete(bytes.NewReader(b), int64(len(b)), format); errors.Is(err, io.EOF) {
 				t.Errorf("%s: %v", format, err)
+			}
+			if err := obstacle(bytes.NewReader(b), int64(len(b)), format); errors.Is(err, io.EOF) {
+				t.Errorf("the obstacle of %s: %v", format, err)
 			}
 			if _, err := statedSize(bytes.NewReader(b), int64(len(b)), format); errors.Is(err, io.EOF) {
 				t.Errorf("the size of %s: %v", format, err)
