@@ -22,7 +22,7 @@ func (d *ClusterDeletion) What() string {
 	case SinceFork:
 		return what + " that it has made since the fork"
 	case Surplus:
-		return what + " of it that the rule no longer keeps"
+		return what + " that the rule no longer keeps"
 	}
 	return what + " of VDIs that no other cluster has"
 }
