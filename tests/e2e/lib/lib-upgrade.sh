@@ -17,6 +17,7 @@ serve() {
   case $1 in
     ring) vhost_serve "$W/ring.sock" ring ;;
     direct) nbd_serve "$W/direct.sock" direct --direct --zone 1 ;;
+    *) nbd_serve "$W/$1.sock" "$1" ;;
   esac && server[$1]=$spawned
 }
 both_go_on() { goes_on ring && goes_on direct; }
