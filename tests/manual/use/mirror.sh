@@ -2,7 +2,7 @@
 # shellcheck source=/dev/null
 . "$lib_dir/lib-archives.sh"
 a=10.1.0.1 b=10.2.0.1
-for host in $a $b; do open_cluster $host; done
+for host in $a $b; do open_cluster "$host"; done
 at() { export SHEEP_ADDRESS=$1; }
 # round SITE stands in for that site's service.
 round() { if [ "$1" = $a ]; then sheep mirror run sheep://$b -a $a; else sheep mirror run sheep://$a -a $b; fi; }
