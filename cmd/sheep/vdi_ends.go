@@ -142,7 +142,8 @@ func explainTarget(err error, file, piped, whenFull string) error {
 }
 
 // watchWriters warns if a VDI has a writer, since its copy would show no single moment. The
-// function that it returns warns if one has come since. rest are the arguments after the VDI's name.
+// function that it returns warns if one has come since. rest are the arguments after the VDI's
+// name.
 func (s *shell) watchWriters(c *cli.Context, cl *client.Client, d *client.Disk, rest ...string) (atEnd func()) {
 	before := cl.Map().VDI(d.Vid())
 	if before == nil || before.SnapID != 0 {

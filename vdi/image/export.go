@@ -74,8 +74,8 @@ func (s *Source) fillFile(ctx context.Context, f *os.File, format, compression s
 	return CompressFile(ctx, f, compression, plain, func(done, size uint64) { report("compressing", done, size) })
 }
 
-// ToServer overwrites an export of an NBD server. qemu-img ignores the result of its last flush, and
-// a server may end with its first connection, so each write has to be durable by itself.
+// ToServer overwrites an export of an NBD server. qemu-img ignores the result of its last flush,
+// and a server may end with its first connection, so each write has to be durable by itself.
 func (s *Source) ToServer(ctx context.Context, uri string, report Report) error {
 	return s.convert(ctx, uri, []string{"-n", "-t", "writethrough", "-W", "-m", "16", "-O", Raw}, report)
 }
