@@ -39,7 +39,8 @@ type Config struct {
 	Authorize func(peer Peer, export string) error
 
 	// Admit, if set, is asked before a client opens an export. conn is the connection as it was
-	// accepted. An error refuses the client with "not allowed" and the error's text.
+	// accepted. An error refuses the client with "not allowed" and the error's text. The time that
+	// it takes does not count against HandshakeTimeout or OpenTimeout.
 	Admit func(conn net.Conn, peer Peer) error
 
 	// Closed, if set, is called once for each connection, as it was accepted, after it and its

@@ -279,7 +279,8 @@ func (h *handshake) open(name string) (Device, ExportInfo, context.CancelFunc, e
 		return nil, ExportInfo{}, nil, err
 	}
 	if admit := h.srv.cfg.Admit; admit != nil {
-		if err := admit(h.raw, h.peer); err != nil {
+		begun := time.Now()
+		if err := cmp.Or(admit(h.raw, h.peer), h.extend(time.Since(begun))); err != nil {
 			return nil, ExportInfo{}, nil, &refusal{syscall.EBUSY, err.Error()}
 		}
 	}

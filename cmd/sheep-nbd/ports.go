@@ -47,10 +47,7 @@ type ports struct {
 // openPorts opens the sockets that systemd passed, or else the one that the flags ask for.
 func openPorts(ctx context.Context, o *options, b nbd.Backend, r *routing, observe nbd.Observer, log *slog.Logger) (*ports, error) {
 	cfg := bounded(nbd.Config{Logger: log, Observe: observe, QuietDrain: true, HandshakeTimeout: o.shaking})
-	shared := make(seats, o.clients)
-	if o.clients > 0 {
-		cfg.Closed = shared.free
-	}
+	cfg = limit(cfg, o.clients)
 	local, err := nbd.NewServer(r.configure(cfg), b)
 	if err != nil {
 		return nil, err
@@ -85,11 +82,6 @@ func openPorts(ctx context.Context, o *options, b nbd.Backend, r *routing, obser
 			return nil, err
 		}
 		p.list = []net.Listener{l}
-	}
-	if o.clients > 0 {
-		for i, l := range p.list {
-			p.list[i] = shared.limit(l)
-		}
 	}
 	if err := p.route(o, r); err != nil {
 		p.close()
