@@ -7,7 +7,6 @@ import (
 	"log/slog"
 	"net"
 	"path/filepath"
-	"strings"
 	"syscall"
 
 	"github.com/urfave/cli/v2"
@@ -129,11 +128,7 @@ func listen(ctx context.Context, o *options, log *slog.Logger) (net.Listener, er
 	if err != nil {
 		return nil, fmt.Errorf("listen for NBD clients: %w", err)
 	}
-	network := "tcp"
-	if strings.HasPrefix(at, "0.0.0.0:") { // package net would listen on all IPv6 addresses too
-		network = "tcp4"
-	}
-	l, err := net.Listen(network, at)
+	l, err := net.Listen("tcp", at)
 	if errors.Is(err, syscall.EADDRINUSE) {
 		err = fmt.Errorf("%w; a node may have that port: use a unix socket with -k PATH, or another port with -p", err)
 	}
