@@ -103,7 +103,7 @@ func (o *options) ready() error {
 	if err != nil {
 		return fmt.Errorf("%s is not a file descriptor: %w", forkedVariable, err)
 	}
-	if err := detach(!o.needsDir); err != nil {
+	if err := o.detach(); err != nil {
 		return fmt.Errorf("continue in the background: %w", err)
 	}
 	pipe := os.NewFile(uintptr(fd), "pipe to the parent")
@@ -114,26 +114,37 @@ func (o *options) ready() error {
 	return nil
 }
 
-// detach leaves the caller's session and streams, and if wanted its directory, whose file system
-// can then be unmounted. Until now, a key command could ask for a password on the terminal.
-func detach(leaveDir bool) error {
+// detach leaves the caller's session, streams and directory, whose file system can then be
+// unmounted. Until now, a key command could ask for a password on the terminal.
+func (o *options) detach() error {
+	leader, _ := unix.Getsid(0)
 	if _, err := unix.Setsid(); err != nil {
 		return err
 	}
-	if leaveDir {
+	if !o.needsDir && !o.keyUnread {
 		if err := os.Chdir("/"); err != nil {
 			return err
 		}
 	}
+	given := []int{unix.Stdin, unix.Stdout}
+	if !keepsLog(leader) {
+		given = append(given, unix.Stderr)
+	}
+	// flock(1) has its lock on the next descriptor, and bats its output. Our own close on exec.
+	if flags, err := unix.FcntlInt(firstPassed, unix.F_GETFD, 0); err == nil && flags&unix.FD_CLOEXEC == 0 {
+		given = append(given, firstPassed)
+	}
+	return release(slices.DeleteFunc(given, func(fd int) bool { return o.keyUnread && refersTo(fd, o.key.source.Path) })...)
+}
+
+// release replaces descriptors with /dev/null.
+func release(fds ...int) error {
 	null, err := os.OpenFile(os.DevNull, os.O_RDWR, 0)
 	if err != nil {
 		return err
 	}
 	defer null.Close()
-	for fd := range 3 {
-		if fd == unix.Stderr && keepsLog(fd) {
-			continue
-		}
+	for _, fd := range fds {
 		if err := unix.Dup3(int(null.Fd()), fd, 0); err != nil {
 			return err
 		}
@@ -141,16 +152,42 @@ func detach(leaveDir bool) error {
 	return nil
 }
 
-// keepsLog reports whether the log may continue on a descriptor: a file, a terminal, or systemd's
+func refersTo(fd int, path string) bool {
+	var open, named unix.Stat_t
+	return unix.Fstat(fd, &open) == nil && unix.Stat(path, &named) == nil && open.Dev == named.Dev && open.Ino == named.Ino
+}
+
+// keepsLog reports whether the log may continue on standard error: a file, a terminal, or systemd's
 // journal. The reader of a pipe or another socket may wait for its end, as $(sheep-nbd ... 2>&1)
-// and ssh do.
-func keepsLog(fd int) bool {
+// and ssh do. So may the reader of a pseudo-terminal, which is therefore released when the leader
+// of the caller's session ends.
+func keepsLog(leader int) bool {
+	const firstPTYMajor, lastPTYMajor = 136, 143
 	var st unix.Stat_t
-	if unix.Fstat(fd, &st) != nil {
+	if unix.Fstat(unix.Stderr, &st) != nil {
 		return false
 	}
-	kind := st.Mode & unix.S_IFMT
+	kind, major := st.Mode&unix.S_IFMT, unix.Major(uint64(st.Rdev))
+	if kind == unix.S_IFCHR && major >= firstPTYMajor && major <= lastPTYMajor {
+		return afterExit(leader, func() { _ = release(unix.Stderr) }) == nil
+	}
 	return kind == unix.S_IFREG || kind == unix.S_IFCHR || os.Getenv("JOURNAL_STREAM") == fmt.Sprintf("%d:%d", st.Dev, st.Ino)
+}
+
+// afterExit calls f in the background when a process has ended.
+func afterExit(pid int, f func()) error {
+	fd, err := unix.PidfdOpen(pid, 0)
+	if err != nil {
+		return err
+	}
+	go func() {
+		defer unix.Close(fd)
+		for err := error(unix.EINTR); err == unix.EINTR; {
+			_, err = unix.Poll([]unix.PollFd{{Fd: int32(fd), Events: unix.POLLIN}}, -1)
+		}
+		f()
+	}()
+	return nil
 }
 
 // namesRelativePath reports whether a file that is still used after the start has a relative path.

@@ -79,6 +79,7 @@ type options struct {
 	ambiguous  bool       // see resolveTarget
 	at         *time.Time // see resolveTime
 	needsDir   bool       // the working directory is still used after the start
+	keyUnread  bool       // clients can connect before the cluster is found, and the key is read then
 
 	spare *trust.Credentials // root's, for the time in which this machine's node is down; nil: none
 

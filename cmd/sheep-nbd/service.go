@@ -58,7 +58,7 @@ func startService(ctx context.Context, o *options, host claim.Host, claims []cla
 	}
 	select {
 	case <-late:
-		o.needsDir = true // the key has yet to be read
+		o.keyUnread = true
 		return s, nil
 	case <-s.found:
 	}
