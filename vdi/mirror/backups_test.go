@@ -360,3 +360,72 @@ func TestAdviceWhenNoSiteIsPrimary(t *testing.T) {
 		}
 	})
 }
+
+// A site that yields a planned move again returns to the last round, and that gives all its VDIs
+// one identity. Their backups must stay apart.
+func TestBackupsOfVDIsWithOneIdentity(t *testing.T) {
+	small(t, func(a, b *site) {
+		names := []string{"db", "vm"}
+		for _, name := range names {
+			a.create(name, object)
+		}
+		b.pull(mirror.Updated)
+		a.handOver()
+		for _, name := range names {
+			b.write(name, 0, noise(9, 4096))
+		}
+		insist(b, "yield", (*manage.Manager).YieldMirror, request)
+		b.pull(mirror.Updated)
+		insist(b, "promote", (*manage.Manager).PromoteMirror, manage.PromoteRequest{Set: set})
+		b.do(state.Command{MirrorEnd: &state.MirrorEnd{Set: set}})
+		for i, name := range names {
+			b.write(name, 0, noise(byte(i), 4096))
+			for _, s := range b.m().Snapshots(name) { // they have other identities
+				b.do(state.Command{DeleteVDI: &state.DeleteVDI{Name: name, Snap: s.Tag}})
+			}
+		}
+		far := world.New(a.T, world.Options{Nodes: 1, Groups: 4})
+		defer far.End()
+		far.Found()
+		c, dir := &site{T: a.T, w: far, user: far.Program("user")}, b.directory()
+		copies, err := archive.NewCluster(*c.target(), b.m())
+		b.ok(err)
+		for _, to := range []interface {
+			archive.Target
+			archive.Source
+		}{dir, copies} {
+			for i, name := range slices.Concat(names, names, names) {
+				time.Sleep(time.Second)
+				if done, err := b.newRun(to).Disk(b.w.Ctx, name); err != nil || done.Full != (i < 2) {
+					b.Errorf("%T: backup %d: %+v, %v", to, i, done, err)
+				}
+			}
+			plan, err := archive.NewPlan(b.w.Ctx, to, archive.Selection{})
+			b.ok(err)
+			var got []string
+			for _, it := range plan.Items {
+				got = append(got, fmt.Sprint(it.Name, " ", it.Err))
+			}
+			if !slices.Equal(got, []string{"db <nil>", "vm <nil>"}) {
+				b.Errorf("%T: the plan has %q", to, got)
+			}
+			for _, name := range names {
+				b.ok(b.restore(to, name, "restored"))
+				if !bytes.Equal(b.contents("restored"), b.contents(name)) {
+					b.Errorf("%T: %s is restored with other data", to, name)
+				}
+				b.do(state.Command{DeleteVDI: &state.DeleteVDI{Name: "restored", Snapshots: b.m().Index}})
+			}
+		}
+
+		// A drill of one of them is no fork of the other.
+		a.do(state.Command{MirrorEnd: &state.MirrorEnd{Set: set}})
+		a.rename("vm", "old")
+		a.ok(a.restore(dir, "vm", "vm"))
+		a.backUp(dir, "vm")
+		b.backUp(dir, "db")
+		if d, err := archive.PlanDeletion(b.w.Ctx, dir, b.m().Cluster, nil); err != nil || d.Scope == archive.SinceFork {
+			b.Errorf("%+v, %v", d, err)
+		}
+	})
+}

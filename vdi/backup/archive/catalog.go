@@ -177,27 +177,35 @@ func (c *catalog) recover(lost *catalog) {
 	c.Configs = append(lost.Configs, c.Configs...)
 	index := c.byID()
 	for _, e := range lost.VDIs {
-		i := slices.IndexFunc(e.IDs, func(id string) bool { _, ok := index[id]; return ok })
+		i := slices.IndexFunc(e.IDs, func(id string) bool { _, ok := index(id, e.Name); return ok })
 		if i < 0 {
 			c.VDIs = append(c.VDIs, e)
 			continue
 		}
-		now := &c.VDIs[index[e.IDs[i]]]
+		i, _ = index(e.IDs[i], e.Name)
+		now := &c.VDIs[i]
 		now.IDs, now.Succeeds = append(now.IDs, e.IDs...), cmp.Or(e.Succeeds, now.Succeeds)
 		now.Original, now.Forked = cmp.Or(e.Original, now.Original), cmp.Or(e.Forked, now.Forked)
 		now.Keep = retention{cmp.Or(now.Keep.Rule, e.Keep.Rule), now.Keep.Serial + e.Keep.Serial}
 	}
 }
 
-// byID finds an entry's position by any of its identities.
-func (c *catalog) byID() map[string]int {
-	index := map[string]int{}
+// byID returns a function that finds an entry's position by any of its identities. The name decides
+// among entries that have the same (Subject.sharesIdentity).
+func (c *catalog) byID() func(id, name string) (int, bool) {
+	index := map[string][]int{}
 	for i, e := range c.VDIs {
 		for _, id := range e.IDs {
-			index[id] = i
+			index[id] = append(index[id], i)
 		}
 	}
-	return index
+	return func(id, name string) (int, bool) {
+		list := index[id]
+		if len(list) == 0 {
+			return 0, false
+		}
+		return list[max(0, slices.IndexFunc(list, func(i int) bool { return c.VDIs[i].Name == name }))], true
+	}
 }
 
 // entries returns the catalog's entries, brought up to date.
@@ -210,7 +218,7 @@ func (c *catalog) entries(m *state.Map, jobs []*job, now time.Time) (list []entr
 		e := included[name]
 		e.Name, e.IDs, e.Exempt = name, newSubject(m, name).identities(), !m.Working(name).ExpectsBackup()
 		for _, id := range slices.Clone(e.IDs) {
-			if i, ok := index[id]; ok && !seen[i] {
+			if i, ok := index(id, name); ok && !seen[i] {
 				seen[i], e.IDs, e.Included = true, append(e.IDs, c.VDIs[i].IDs...), e.Included || c.VDIs[i].Included
 				e.Keep, e.Succeeds = e.Keep.orLater(c.VDIs[i].Keep), cmp.Or(c.VDIs[i].Succeeds, e.Succeeds)
 				e.Original, e.Forked = cmp.Or(c.VDIs[i].Original, e.Original), cmp.Or(c.VDIs[i].Forked, e.Forked)

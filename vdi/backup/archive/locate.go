@@ -78,6 +78,7 @@ func match(folders []*Folder, vdis []*Subject) map[*Subject]*Folder {
 	}
 	for _, v := range vdis {
 		for _, id := range v.identities() {
+			claim(v, byIdentity[id], func(h *backup.Head) bool { return v.snapshotOf(h) != nil }) // see sharesIdentity
 			claim(v, byIdentity[id], v.confirms)
 		}
 	}

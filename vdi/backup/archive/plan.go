@@ -227,16 +227,12 @@ func (p *Plan) fill(ctx context.Context, folders []*Folder, at time.Time) error 
 		items = append(items, it)
 	}
 	slices.SortStableFunc(items, newestFirst)
-	found, taken, seen := c.finder(), map[string]bool{}, map[string]bool{}
+	found, taken, former := c.finder(), map[string]bool{}, formerFolders()
 	covered := map[*entry]bool{}
 	for _, it := range items {
 		e := found(it)
-		if it.head != nil && it.head.VDI != "" && e != nil {
-			cluster, _ := splitOrigin(it.head.Origin) // a rescued one may use an identity again
-			if seen[cluster+e.IDs[0]] {
-				continue // an older folder of the VDI, as in a copy that still has its former name
-			}
-			seen[cluster+e.IDs[0]] = true
+		if former(it, e) {
+			continue
 		}
 		if it.head != nil && it.head.VDI == "" { // a copy that another cluster has taken back, and may have renamed
 			restored := func(e entry) bool {
@@ -274,6 +270,24 @@ func (p *Plan) fill(ctx context.Context, folders []*Folder, at time.Time) error 
 	return nil
 }
 
+// formerFolders returns a function that is given items, newest first, with their entries. It
+// reports whether it has seen the VDI before. A VDI has an older folder in a copy of the archive
+// that still has its former name, and where another cluster took the first one back.
+func formerFolders() func(*Item, *entry) bool {
+	type key struct {
+		*entry
+		cluster string // a rescued one may use an identity again
+	}
+	seen := map[key]bool{}
+	return func(it *Item, e *entry) (former bool) {
+		if it.head != nil && it.head.VDI != "" && e != nil {
+			cluster, _ := splitOrigin(it.head.Origin)
+			former, seen[key{e, cluster}] = seen[key{e, cluster}], true
+		}
+		return former
+	}
+}
+
 func newestFirst(a, b *Item) int {
 	switch {
 	case a.head != nil && b.head != nil:
@@ -296,7 +310,7 @@ func (c *catalog) finder() func(*Item) *entry {
 	return func(it *Item) *entry {
 		i, ok := byName[it.Name]
 		if it.head != nil && it.head.VDI != "" {
-			i, ok = byID[it.head.VDI]
+			i, ok = byID(it.head.VDI, it.Name)
 		}
 		if !ok {
 			return nil

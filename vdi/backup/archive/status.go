@@ -107,8 +107,8 @@ func NeverBackedUp(m *state.Map, folders []*Folder, age time.Duration) (names []
 }
 
 // Retired returns those of the folders that expect no more backups, because their VDI was deleted,
-// has the setting backup=false, or has a successor in another cluster. m may be nil. For the
-// folders of its cluster it decides, since it is newer than the catalog.
+// has the setting backup=false, has a newer folder, or has a successor in another cluster. m may be
+// nil. For the folders of its cluster it decides, since it is newer than the catalog.
 func Retired(ctx context.Context, a Notes, folders []*Folder, m *state.Map) (map[*Folder]bool, error) {
 	byCluster, retired := map[string][]*Folder{}, map[*Folder]bool{}
 	for _, f := range folders {
@@ -129,9 +129,13 @@ func Retired(ctx context.Context, a Notes, folders []*Folder, m *state.Map) (map
 	for cluster, list := range byCluster {
 		c := cmp.Or(catalogs[catalogsOf(cluster)], &catalog{})
 		found, expects := c.finder(), expectations(m, cluster)
+		former := formerFolders()
+		slices.SortStableFunc(list, func(a, b *Folder) int { return order(b.latest(), a.latest()) })
 		for _, f := range list {
 			it := &Item{Name: f.Name, head: f.latest()}
-			if e := found(it); expects != nil {
+			if e := found(it); !f.IsParent() && former(it, e) {
+				retired[f] = true
+			} else if expects != nil {
 				retired[f] = !expects(it, e)
 			} else {
 				retired[f] = c.deleted(it, e, Latest) || e != nil && e.Exempt || succeeded[f.latest().Origin]

@@ -73,7 +73,17 @@ func (v *Subject) snapshotOf(h *backup.Head) *state.VDI {
 func (v *Subject) confirms(h *backup.Head) bool {
 	cluster, _ := splitOrigin(h.Origin)
 	older := func(s *state.VDI) bool { return s.Created.Before(h.Taken) }
-	return cluster == v.m.Cluster || v.snapshotOf(h) != nil || older(v.work) || slices.ContainsFunc(v.snaps, older)
+	return v.snapshotOf(h) != nil || !v.sharesIdentity(h.Disk) && (cluster == v.m.Cluster || older(v.work) || slices.ContainsFunc(v.snaps, older))
+}
+
+// sharesIdentity reports whether another VDI, given by its name, has one of this one's identities.
+// A mirror set that returns to a round gives the same identity to all its VDIs.
+func (v *Subject) sharesIdentity(name string) bool {
+	if name == v.Name || v.m.Working(name) == nil {
+		return false
+	}
+	own := v.identities()
+	return slices.ContainsFunc(newSubject(v.m, name).identities(), func(id string) bool { return slices.Contains(own, id) })
 }
 
 // firstIndex is the earliest place in the cluster's log at which the VDI is known to have existed.
