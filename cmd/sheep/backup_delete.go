@@ -220,4 +220,12 @@ func (s *shell) showDeletion(a archive.Archive, d *archive.ClusterDeletion) {
 	if len(unshared) > 0 {
 		s.printf("VDIs that no other cluster has keep their backups, unless you name only those: %s\n", d.Suggest(a, unshared))
 	}
+	if older := d.Setbacks(); len(older) > 0 {
+		var names []string
+		for _, p := range older {
+			names = append(names, p.Head.Disk)
+		}
+		s.printf("This takes the newest backups of %s. For %s, the other clusters have only data up to %s.\n",
+			someNames(names), names[0], older[0].Head.Taken.UTC().Format(archive.Stamp))
+	}
 }

@@ -27,6 +27,18 @@ func (d *ClusterDeletion) What() string {
 	return what + " of VDIs that no other cluster has"
 }
 
+// condition says of the cluster when a person may want the deletion. A lost cluster is no longer in
+// use either, but its last backups may be all that is left of a VDI.
+func (d *ClusterDeletion) condition() string {
+	switch d.Scope {
+	case SinceFork:
+		return "has only outdated or test data"
+	case Surplus:
+		return "is no longer in use"
+	}
+	return "has no data that anybody needs"
+}
+
 // Suggest formats the command that deletes a cluster's backups of some VDIs or folders, or of all.
 func (d *ClusterDeletion) Suggest(a Archive, names []string) string {
 	return suggestDeletion(a, names, "--cluster", d.Cluster)
@@ -53,7 +65,7 @@ func (s *survey) offer(ctx context.Context, cluster string, names []string) *Clu
 }
 
 func (s *survey) advice(d *ClusterDeletion, names []string) string {
-	return fmt.Sprintf("if cluster %s (last backup %s) is no longer in use, %s deletes %s", d.Cluster, stamp(s.last[d.Cluster]), d.Suggest(s.deleter, names), d.What())
+	return fmt.Sprintf("if cluster %s (last backup %s) %s, %s deletes %s", d.Cluster, stamp(s.last[d.Cluster]), d.condition(), d.Suggest(s.deleter, names), d.What())
 }
 
 // warnOfSurplus has one warning for each other cluster whose backups exceed the rule.
@@ -83,7 +95,7 @@ func surplusRemedy(ctx context.Context, to Target, here, cluster string, folders
 			return len(part.Goes) > 0 && slices.Contains(folders, part.Folder.Key+"/")
 		}
 		if d != nil && d.Scope != Unshared && slices.ContainsFunc(d.Parts, concerned) && d.leavesBackupsOf(here) {
-			return fmt.Sprintf("; if it is no longer in use, %s deletes %s", d.Suggest(s.deleter, names), d.What())
+			return fmt.Sprintf("; if it %s, %s deletes %s", d.condition(), d.Suggest(s.deleter, names), d.What())
 		}
 	}
 	return ""

@@ -47,6 +47,7 @@ type FolderPart struct {
 	Shared      bool // another cluster has the VDI too
 
 	others  map[string]bool // the clusters that have a backup of the VDI which can be restored
+	rival   *Point          // the newest of those backups
 	byScope [Unshared + 1][]*Point
 }
 
@@ -208,8 +209,12 @@ func (s *survey) sortOut(f *Folder, cluster string) *FolderPart {
 			}
 		}
 		for _, p := range g.Points {
-			if p.Cluster() != cluster {
-				part.others[p.Cluster()] = true
+			if p.Cluster() == cluster {
+				continue
+			}
+			part.others[p.Cluster()] = true
+			if part.rival == nil || order(p.Head, part.rival.Head) > 0 {
+				part.rival = p
 			}
 		}
 	}
@@ -293,6 +298,19 @@ func (d *ClusterDeletion) Count() (n int) {
 		n += len(part.Goes)
 	}
 	return n
+}
+
+// Setbacks returns the other clusters' newest backup of each VDI that loses a newer one, oldest
+// first. It may be that of a drill long ago, while the VDI still waits for its real restore.
+func (d *ClusterDeletion) Setbacks() (list []*Point) {
+	for _, part := range d.Parts {
+		n := len(part.Goes)
+		if d.Scope == SinceFork && n > 0 && order(part.Goes[n-1].Head, part.rival.Head) > 0 && !slices.Contains(list, part.rival) {
+			list = append(list, part.rival)
+		}
+	}
+	slices.SortFunc(list, func(a, b *Point) int { return order(a.Head, b.Head) })
+	return list
 }
 
 // Includes reports whether d takes all backups that a later plan does.

@@ -343,3 +343,44 @@ func TestB12ObjectLock(t *testing.T) {
 		old.ok(old.check())
 	})
 }
+
+// TestB12FolderThatAVDIHasLeft ends with that VDI's first backup once the fork is deleted, but is
+// never late. The VDI has another name by then.
+func TestB12FolderThatAVDIHasLeft(t *testing.T) {
+	inBothLayouts(t, func(a, b place) {
+		forked(a, b)
+		b.rename("vm", "new")
+		b.save("new", "current")
+		a.removes(2)
+		retired, err := archive.Retired(b.w.Ctx, b.reader(), b.find(""), b.m())
+		b.ok(err)
+		for f, is := range retired {
+			if is != (f.Key == "vm") {
+				b.Errorf("%s/ expects no more backups: %v", f.Key, is)
+			}
+		}
+	})
+}
+
+// TestB12LostClusterHasTheRealData: a cluster is lost long after a drill. It is no longer in use,
+// but nobody may take that for a reason to delete what it has backed up since.
+func TestB12LostClusterHasTheRealData(t *testing.T) {
+	inBothLayouts(t, func(lost, drill place) {
+		forked(lost, drill)
+		drill.save("vm", "drill")
+		lost.rule = longRule
+		lost.save("vm", "real")
+		_, err := archive.NewPlan(lost.w.Ctx, lost.reader(), archive.Selection{})
+		question, asks := errors.AsType[*archive.ClustersError](err)
+		if !asks || strings.Count(question.Remedy, "has only outdated or test data") != 2 {
+			lost.Errorf("%#v", err)
+		}
+		for p, want := range map[*site]int{lost.site: 1, drill.site: 0} {
+			d, err := archive.PlanDeletion(p.w.Ctx, lost.reader().(archive.Archive), p.m().Cluster, nil)
+			lost.ok(err)
+			if got := d.Setbacks(); len(got) != want || want > 0 && got[0].Head.Origin != drill.points("vm.2/")[0].Head.Origin {
+				p.Errorf("the deletion leaves the older backups %v", got)
+			}
+		}
+	})
+}
