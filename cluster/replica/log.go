@@ -33,12 +33,12 @@ func (l *log) restart(lsn uint64) {
 	l.restarts++
 }
 
-// endAt moves the end to where the store has it.
+// endAt moves the end to where the store has it. A resync may have told of a later commit.
 func (l *log) endAt(lsn uint64) {
 	if lsn > l.last { // durable
 		l.journaled = lsn
 	}
-	l.last, l.journaled = lsn, min(l.journaled, lsn)
+	l.last, l.journaled, l.commit = lsn, min(l.journaled, lsn), min(l.commit, lsn)
 	l.restarts++
 }
 
