@@ -178,6 +178,9 @@ type resync struct {
 	data  *objstore.Group              // ours
 	mine  *wire.Position               // where we stood when the stream began
 	todo  map[objstore.Key]theirObject // the objects to copy
+	// The replica rewinds its log or deletes an object, so it counts as ahead of its log until the
+	// next entry (R19).
+	leavesAhead bool
 }
 
 // theirObject is what the replica had of an object when the resync began.
@@ -247,6 +250,7 @@ func (r *resync) startStream(pos *wire.Position) (common, since uint64, same boo
 	r.data = l.local.data
 	mine := l.where()
 	r.mine = mine
+	r.leavesAhead = pos.Syncing || !numbering.Has(historyOf(r.data), pos.Last)
 	if !pos.Syncing && !mine.Syncing {
 		common = numbering.LastCommon(mine.Terms, mine.Last.LSN, pos.Terms, pos.Last.LSN)
 	}
@@ -288,6 +292,7 @@ func (r *resync) differ(theirs map[objstore.Key]wire.Number) (list []objstore.Ke
 		delete(onlyTheirs, o.Key)
 		return true
 	})
+	r.leavesAhead = r.leavesAhead || len(onlyTheirs) > 0
 	return slices.AppendSeq(list, maps.Keys(onlyTheirs)), err
 }
 
@@ -319,13 +324,20 @@ func (l *leading) listOf(ctx context.Context, m *member, flags uint8) (map[objst
 // (R11).
 func (r *resync) finish() error {
 	l := r.l
+	var b wire.Batch
 	l.mu.Lock()
 	if !r.inSet {
 		r.x.membership, r.x.readyIn = ready, l.term
 	}
+	if r.leavesAhead && l.serves() { // or the next takeover of an idle group would resync members
+		en := getEntry()
+		en.Kind = objstore.KindNoop
+		l.number(en, nil, &b)
+	}
 	last := l.log.last
 	terms := l.where().Terms
 	l.mu.Unlock()
+	b.End()
 	for { // it must have the whole stream so far
 		l.mu.Lock()
 		ok, live := r.x.acked >= last, !l.ended()
