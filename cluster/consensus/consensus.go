@@ -129,7 +129,7 @@ func Open(cfg Config) (*Consensus, error) {
 	c := &Consensus{cfg: cfg, log: cfg.Logger, fsm: newFSMOf(shared), proposing: newMutex(), changing: newMutex(), closing: make(chan struct{})}
 	c.suspect = make(chan struct{}, 1)
 	c.leader.changed = make(chan struct{})
-	c.rivals.asking = map[raft.ServerID]*raft.RequestPreVoteRequest{}
+	c.rivals.asking = map[raft.ServerID]openRequest{}
 	c.nudger = nudger{c: c, peers: map[raft.ServerID]uint64{}}
 	c.fsm.applied = c.nudger.applied
 	c.fsm.newer, c.fsm.changed = cfg.Fatal, cfg.Applied

@@ -21,10 +21,16 @@ import (
 
 // rivals is what a node knows of the pre-votes that are under way.
 type rivals struct {
-	mu          sync.Mutex                                    // guards what follows
-	asking      map[raft.ServerID]*raft.RequestPreVoteRequest // this node's unanswered requests
-	supported   *raft.RequestPreVoteRequest                   // the last one that arrived while there was no leader
+	mu          sync.Mutex                    // guards what follows
+	asking      map[raft.ServerID]openRequest // this node's unanswered requests
+	supported   *raft.RequestPreVoteRequest   // the last one that arrived while there was no leader
 	supportedAt time.Time
+}
+
+// openRequest is this node's last request to a peer.
+type openRequest struct {
+	*raft.RequestPreVoteRequest
+	since time.Time // from when on the peer has owed an answer, also to earlier requests
 }
 
 // compareClaims orders candidates by their logs, and then by their terms.
@@ -46,31 +52,40 @@ func (rs *rivals) headStart(own *raft.RequestPreVoteRequest, turn time.Duration)
 func (rs *rivals) ask(peer raft.ServerID, own *raft.RequestPreVoteRequest) (answered func()) {
 	rs.mu.Lock()
 	defer rs.mu.Unlock()
-	rs.asking[peer] = own
+	q, owes := rs.asking[peer]
+	if !owes {
+		q.since = time.Now()
+	}
+	rs.asking[peer] = openRequest{own, q.since}
 	return func() {
 		rs.mu.Lock()
 		defer rs.mu.Unlock()
-		if rs.asking[peer] == own {
+		if rs.asking[peer].RequestPreVoteRequest == own {
 			delete(rs.asking, peer)
 		}
 	}
 }
 
-// support reports whether a rival's request may be granted, and notes it if so.
-func (rs *rivals) support(r *raft.RequestPreVoteRequest) bool {
+// support reports whether a rival's request may be granted, and notes it if so. A rival that has
+// left our own request unanswered for a whole turn may be one that we cannot reach, so only it can
+// win.
+func (rs *rivals) support(r *raft.RequestPreVoteRequest, turn time.Duration) bool {
 	rs.mu.Lock()
 	defer rs.mu.Unlock()
-	if own := rs.asking[raft.ServerID(r.ID)]; own != nil && compareClaims(own, r) == 0 && bytes.Compare(own.ID, r.ID) < 0 {
+	own, asks := rs.asking[raft.ServerID(r.ID)]
+	if asks && time.Since(own.since) < turn && compareClaims(own.RequestPreVoteRequest, r) == 0 && bytes.Compare(own.ID, r.ID) < 0 {
 		return false
 	}
 	rs.supported, rs.supportedAt = r, time.Now()
 	return true
 }
 
+// rivalsTurn is half of the shortest election, which leaves the other half for this node's own.
+func (c *Consensus) rivalsTurn() time.Duration { return c.Allow(electionTimeout) / 2 }
+
 // RequestPreVote asks whether a node would vote for this one.
 func (t *transport) RequestPreVote(id raft.ServerID, a raft.ServerAddress, r *raft.RequestPreVoteRequest, resp *raft.RequestPreVoteResponse) (err error) {
-	// Half of the shortest election leaves the other half for this node's own.
-	if d := t.c.rivals.headStart(r, t.c.Allow(electionTimeout)/2); d > 0 {
+	if d := t.c.rivals.headStart(r, t.c.rivalsTurn()); d > 0 {
 		select {
 		case <-time.After(d):
 		case <-t.c.closing:
@@ -91,7 +106,7 @@ func (c *Consensus) refusesRival(rpc raft.RPC) bool {
 	if !ok {
 		return false
 	}
-	if leader, _ := c.raft.LeaderWithID(); leader != "" || c.rivals.support(r) {
+	if leader, _ := c.raft.LeaderWithID(); leader != "" || c.rivals.support(r, c.rivalsTurn()) {
 		return false
 	}
 	rpc.Respond(&raft.RequestPreVoteResponse{RPCHeader: rpcHeader, Term: r.Term}, nil)

@@ -48,3 +48,22 @@ func TestOnlyOneOfTwoRivalsPassesThePreVote(t *testing.T) {
 		}
 	}
 }
+
+// A firewall drops this node's requests to its rival, whose own requests arrive.
+func TestRivalThatCannotBeReachedIsSupported(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		request := func(id string) *raft.RequestPreVoteRequest {
+			return &raft.RequestPreVoteRequest{RPCHeader: raft.RPCHeader{ID: []byte(id)}, Term: 1}
+		}
+		rs := rivals{asking: map[raft.ServerID]openRequest{}}
+		rs.ask("b", request("a"))
+		if rs.support(request("b"), time.Second) {
+			t.Error("the higher UUID wins a tie")
+		}
+		time.Sleep(time.Second)
+		rs.ask("b", request("a"))
+		if !rs.support(request("b"), time.Second) {
+			t.Error("the rival is refused although it cannot be reached")
+		}
+	})
+}
