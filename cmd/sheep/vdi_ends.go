@@ -71,8 +71,11 @@ func stored(stream any) bool {
 // syncOutput makes the data on stdout durable, if that is a file or a device. A full share or a
 // failing drive reports its error only then.
 func (s *shell) syncOutput() error {
-	if err := s.out.Flush(); err != nil || !stored(s.stdout) {
-		return err
+	if err := s.out.Flush(); err != nil {
+		return systemf("write the output: %w", err)
+	}
+	if !stored(s.stdout) {
+		return nil
 	}
 	if err := s.stdout.(*os.File).Sync(); !errors.Is(err, syscall.EINVAL) { // not every file system can
 		return err

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"io/fs"
 	"os"
+	"path/filepath"
 	"runtime/debug"
 	"strings"
 
@@ -189,7 +190,11 @@ func (s *shell) vdiExport(c *cli.Context) error {
 		return err
 	}
 	return s.withDisk(c, what, name, snap, true, func(cl *client.Client, d *client.Disk, source *image.Source) error {
-		defer s.watchWriters(c, cl, d, to)()
+		again := to
+		if dir, base := filepath.Split(to); file { // this export takes the name
+			again = dir + "consistent-" + base
+		}
+		defer s.watchWriters(c, cl, d, again)()
 		bars := bars{s: s}
 		defer bars.end()
 		switch {
