@@ -1,6 +1,7 @@
 package archive
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -12,8 +13,8 @@ import (
 	"github.com/sheepdog-go/sheepdog/vdi/backup"
 )
 
-// The remedies in this file continue a message with `sheep backup delete --cluster`. Each plans the
-// deletion first, and is "" if the command would fail or delete nothing.
+// The remedies in this file continue a message with `sheep backup delete`. Each plans the deletion
+// first, and is "" if the command would fail or delete nothing.
 
 // What describes the backups that go.
 func (d *ClusterDeletion) What() string {
@@ -118,8 +119,54 @@ func RoomRemedy(ctx context.Context, to Target, here string, failure error) (tex
 		if d := s.offer(ctx, cluster, nil); d != nil && d.leavesBackupsOf(here) && (d.Scope != Unshared || !errors.Is(failure, ErrCatalog)) {
 			text += "; " + s.advice(d, nil)
 		}
+		text += s.folderAdvice(ctx, cluster, here)
 	}
 	return text
+}
+
+// folderAdvice is for a cluster's folders that no run thins, because the cluster here backs up the
+// restored VDIs to others. The command takes one folder, so it names the largest.
+func (s *survey) folderAdvice(ctx context.Context, cluster, here string) string {
+	d, err := s.plan(ctx, cluster, nil)
+	if err != nil {
+		return ""
+	}
+	parts := slices.DeleteFunc(d.Parts, func(part *FolderPart) bool {
+		return len(part.Stays) < len(part.Folder.heads) || !s.replaced(part.Folder, here)
+	})
+	if len(parts) == 0 {
+		return ""
+	}
+	f := slices.MaxFunc(parts, func(a, b *FolderPart) int {
+		return cmp.Compare(total(a.Stays), total(b.Stays))
+	}).Folder
+	text := fmt.Sprintf("; if nobody needs %s as it was in cluster %s, %s deletes %s, which is all of "+
+		"that history up to %s, and leaves this cluster's backups of the restored VDI",
+		f.Name, cluster, suggestDeletion(s.deleter, []string{f.Key + "/"}),
+		units.Count(len(f.heads), "backup", "backups"), stamp(f.latest().Taken))
+	if n := len(parts) - 1; n > 0 {
+		text += fmt.Sprintf(" (%s like it)", units.Count(n, "more folder is", "more folders are"))
+	}
+	return text
+}
+
+// replaced reports whether all of a folder is history from before the fork, which no other cluster
+// continues, of a VDI that the cluster here has restored and has an intact backup of. It does not
+// go by the name, which an earlier VDI may have had.
+func (s *survey) replaced(f *Folder, here string) bool {
+	last, c := f.heads[len(f.heads)-1], s.catalogs[catalogsOf(here)]
+	heir := func(e entry) bool { return backup.ClusterOf(e.IDs[0]) != last.Cluster() }
+	pinned := func(p *Point) bool { return p.Head.VDI == "" || s.marked(nil, p) } // see Dir.Pin
+	if c == nil || len(f.lost) > 0 || !s.forks.succeeded(Link{f, last}) ||
+		slices.ContainsFunc(s.heirs[f], heir) || slices.ContainsFunc(f.heads, pinned) {
+		return false
+	}
+	return slices.ContainsFunc(c.VDIs, func(e entry) bool {
+		restored := e.Original == last.Head.VDI || cmp.Or(e.Forked, e.Succeeds) == last.Head.Origin
+		return restored && e.Deleted.IsZero() && slices.ContainsFunc(s.forks.lasts, func(l Link) bool {
+			return slices.Contains(e.IDs, l.Point.Head.VDI) && slices.Contains(l.Folder.Points, l.Point)
+		})
+	})
 }
 
 // leavesBackupsOf reports whether a cluster is on the other side of each fork. Otherwise the

@@ -8,6 +8,8 @@ import (
 	"slices"
 	"strings"
 	"time"
+
+	"github.com/sheepdog-go/sheepdog/vdi/backup"
 )
 
 // A restore asks which cluster is meant (B11) until a person deletes the backups that one of them
@@ -32,11 +34,31 @@ func chooseOrAsk(ctx context.Context, a Source, all []*Folder, name string, at t
 	}
 	if err == nil {
 		warning, err = k.confirm(Link{f, p}, name, at, here)
+		warning = strings.Trim(k.movedOn(Link{f, p})+"; "+warning, "; ")
 	}
 	if errors.Is(err, errQuestion) {
 		err = fmt.Errorf("%w%s", err, questionRemedy(ctx, a, here, []string{name}))
 	}
 	return f, p, warning, err
+}
+
+// movedOn warns of a backup in a folder that its VDI has left after a fork. That folder keeps the
+// old name when the VDI is renamed.
+func (k *forks) movedOn(chosen Link) (warning string) {
+	for _, l := range k.lasts {
+		if l.Point.Cluster() != chosen.Point.Cluster() || !k.related(l.Folder, chosen.Folder) {
+			continue
+		}
+		if l.Folder == chosen.Folder {
+			return ""
+		}
+		if order(l.Point.Head, chosen.Point.Head) > 0 {
+			warning = fmt.Sprintf("this data is of %s, and cluster %s has made newer backups under the name %s: "+
+				"`%s` in place of the name selects them", stamp(chosen.Point.Head.Taken), l.Point.Cluster(),
+				l.Point.Head.Disk, backup.Quote(l.Folder.Key+"/"))
+		}
+	}
+	return warning
 }
 
 // handedOver reports whether another cluster has restored a folder's last backup, and continues it
