@@ -56,25 +56,23 @@ func TestG12PinsPreventOnlyReplacements(t *testing.T) {
 	}
 }
 
-// TestGuestsRefusalNamesTheUnlock: the guest may have ejected the disk, or lost its block job.
-func TestGuestsRefusalNamesTheUnlock(t *testing.T) {
-	write := openBy(theDisk, "guest")
-	write.OpenSess.Guest = "qemu 7 on a"
-	for _, open := range []Command{readBy("guest", theDisk, "", true), write} {
-		s := newDiskSite(t, "a", 9)
-		s.bare()
-		s.must(open)
-		remove := Command{DeleteVDI: &DeleteVDI{Name: theDisk}}
-		refused(t, s.m, remove, Busy, "`sheep vdi lock unlock "+theDisk+"`")
-		s.must(Command{Unlock: &Unlock{Name: theDisk}})
-		s.must(remove)
-	}
-}
-
 func TestG12StandbyIsNotPinned(t *testing.T) {
 	_, b := mirrorPair(t)
 	b.must(Command{Raise: &Raise{Level: 9, Members: []Member{{0, 1}}}})
 	if vid := b.must(readBy("guest", "db", "", true)).Vid; len(b.m.UsersOf(vid)) > 0 {
 		t.Error("a reader obstructs the mirror")
+	}
+}
+
+// The map remembers refusals, so nodes of two releases would have different maps if a text changed.
+func TestRefusalsForGuestsKeepTheirReleasedTexts(t *testing.T) {
+	pin := &Session{Owner: "host", Guest: "qemu 7", Pins: true}
+	for s, want := range map[*Session]string{
+		pin:                              "VDI d is in use by host, as a read-only disk of qemu 7: stop that guest, or remove the disk from it",
+		{Owner: "host", Guest: "qemu 7"}: "VDI d is in use by host",
+	} {
+		if got := inUse("d", s).Text; got != want {
+			t.Errorf("got %q, want %q", got, want)
+		}
 	}
 }
