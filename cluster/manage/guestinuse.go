@@ -11,13 +11,14 @@ import (
 // nameUnlock adds the way out to a refusal because of a guest's session. That can outlast the
 // guest's use of the disk, since a server that was restarted cannot see an eject or the end of a
 // block job. The refusal's own text is part of the cluster map, and so must not change.
-func nameUnlock(now *state.Map, err error) error {
+func nameUnlock(now *state.Map, cmd *state.Command, err error) error {
 	var refusal *state.Error
-	if now == nil || !errors.As(err, &refusal) || refusal.Code != state.Busy {
+	if now == nil || !errors.As(err, &refusal) || refusal.Blocker != state.BlockerOther {
 		return err
 	}
-	for _, v := range now.VDIs {
-		if !strings.HasPrefix(refusal.Text, "VDI "+v.Name+" is in use by ") {
+	for _, replaced := range replacedBy(cmd) {
+		v := now.Working(replaced)
+		if v == nil {
 			continue
 		}
 		users := now.UsersOf(v.Vid)
@@ -33,4 +34,19 @@ func nameUnlock(now *state.Map, err error) error {
 		return &named
 	}
 	return err
+}
+
+// replacedBy names the VDIs that a command would take from their guests.
+func replacedBy(cmd *state.Command) (names []string) {
+	switch {
+	case cmd.DeleteVDI != nil && cmd.DeleteVDI.Snap == "":
+		return []string{cmd.DeleteVDI.Name}
+	case cmd.Rollback != nil:
+		return []string{cmd.Rollback.Name}
+	case cmd.GroupRollback != nil:
+		for _, one := range cmd.GroupRollback.VDIs {
+			names = append(names, one.Name)
+		}
+	}
+	return names
 }

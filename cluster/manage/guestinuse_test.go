@@ -22,9 +22,11 @@ func TestGuestsRefusalNamesTheUnlock(t *testing.T) {
 	} {
 		c.session.Vid = created.Vid
 		m.Sessions = []*state.Session{&c.session}
-		_, res := m.Apply(m.Index+1, &state.Command{DeleteVDI: &state.DeleteVDI{Name: "iso"}})
+		remove := &state.Command{DeleteVDI: &state.DeleteVDI{Name: "iso"}}
+		_, res := m.Apply(m.Index+1, remove)
+		res.Blocker = state.BlockerOther // as from level 6 on, below which no session has a guest
 		var refusal *state.Error
-		if err := nameUnlock(m, res.Err()); !errors.As(err, &refusal) || refusal.Code != state.Busy {
+		if err := nameUnlock(m, remove, res.Err()); !errors.As(err, &refusal) || refusal.Code != state.Busy {
 			t.Errorf("%s: got %v", name, err)
 		} else if strings.Contains(refusal.Text, "`sheep vdi lock unlock iso`") != c.names {
 			t.Errorf("%s: it says %q", name, refusal.Text)

@@ -169,7 +169,7 @@ func (m *Manager) change(ctx context.Context, now *state.Map, name string, cmd s
 	}
 	r, err := m.Do(ctx, cmd)
 	if err != nil {
-		return r, nil, nameUnlock(now, err)
+		return r, nil, nameUnlock(now, &cmd, err)
 	}
 	ctx, cancel := context.WithTimeout(ctx, proposeTimeout)
 	defer cancel()
