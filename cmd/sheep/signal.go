@@ -12,8 +12,11 @@ import (
 
 // stopOnHangup has a command that runs nodes end cleanly when its terminal closes, unless it runs
 // under nohup. That lasts until stop is called.
+//
+// A service of systemd has no terminal. It dies of the signal and is restarted, whereas after a
+// clean end it would stay down.
 func stopOnHangup(c *cli.Context) (stop func()) {
-	if signal.Ignored(syscall.SIGHUP) {
+	if signal.Ignored(syscall.SIGHUP) || os.Getenv("NOTIFY_SOCKET") != "" {
 		return func() {}
 	}
 	c.Context, stop = signal.NotifyContext(c.Context, syscall.SIGHUP)
