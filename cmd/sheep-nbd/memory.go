@@ -37,7 +37,7 @@ func bounded(cfg nbd.Config) nbd.Config {
 }
 
 // limitMemory keeps garbage from doubling what the process needs.
-func limitMemory() { membudget.Limit(memoryBudget, slog.New(slog.DiscardHandler)) }
+func limitMemory() { membudget.Limit(memoryBudget, "", slog.New(slog.DiscardHandler)) }
 
 // trimMemory returns the buffers of a burst to the system once the process is idle, until stop is
 // called. The runtime would keep them for minutes, since an idle process collects no garbage.

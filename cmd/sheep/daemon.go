@@ -320,7 +320,7 @@ func (s *shell) daemon(c *cli.Context) error {
 	if err := relaxTimers(); err != nil {
 		log.Debug("cannot reduce the timer slack", "err", err)
 	}
-	defer membudget.Limit(o.MemoryBytes, log)()
+	defer membudget.Limit(o.MemoryBytes, "restart it with a larger --memory", log)()
 	n, err := daemon.Start(c.Context, *o, log)
 	if err != nil {
 		return &coded{exitFailed, fmt.Sprintf("Failed to start the node: %v%s", err, filesHint(err))}

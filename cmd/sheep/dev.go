@@ -95,7 +95,7 @@ func (s *shell) dev(c *cli.Context) error {
 	if err != nil {
 		return err
 	}
-	defer membudget.Limit(membudget.Default(), log)()
+	defer membudget.Limit(membudget.Default(), "nothing to do while the machine has that much; a new cluster with fewer --nodes needs less", log)()
 	keep := o.dir != ""
 	if !keep {
 		if o.dir, err = os.MkdirTemp("", "sheep-dev-"); err != nil {

@@ -19,12 +19,12 @@ const programBytes = 32 << 20
 //
 // Some data cannot be dropped, such as the list of objects. If it outgrows the budget, a fixed
 // limit would keep the collector running all the time. So the limit then follows the live heap, and
-// the log has a warning.
-func Limit(budget int64, log *slog.Logger) (stop func()) {
+// the log has a warning. next is its advice, which depends on the flags of the program.
+func Limit(budget int64, next string, log *slog.Logger) (stop func()) {
 	if os.Getenv("GOMEMLIMIT") != "" {
 		return func() {}
 	}
-	l := &limiter{budget: budget, warnAbove: budget, log: log}
+	l := &limiter{budget: budget, warnAbove: budget, next: next, log: log}
 	previous := debug.SetMemoryLimit(-1)
 	l.adjust()
 	return func() {
@@ -37,6 +37,7 @@ func Limit(budget int64, log *slog.Logger) (stop func()) {
 
 type limiter struct {
 	budget int64
+	next   string
 	log    *slog.Logger
 
 	mu        sync.Mutex // guards what follows
@@ -63,7 +64,7 @@ func (l *limiter) adjust() {
 	if needed > l.warnAbove {
 		l.warnAbove = needed + needed/4
 		l.log.Warn("the node needs more memory than its budget", "budget", units.Human(uint64(l.budget)),
-			"needed", units.Human(uint64(needed)), "next", "restart it with a larger --memory")
+			"needed", units.Human(uint64(needed)), "next", l.next)
 	}
 	runtime.AddCleanup(new([64]byte), (*limiter).adjust, l)
 }

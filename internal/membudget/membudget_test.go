@@ -56,7 +56,7 @@ func TestLimitFollowsTheLiveHeap(t *testing.T) {
 	t.Setenv("GOMEMLIMIT", "")
 	const budget = programBytes + 16<<20
 	var log strings.Builder
-	stop := Limit(budget, slog.New(slog.NewTextHandler(&log, nil)))
+	stop := Limit(budget, "ask for more", slog.New(slog.NewTextHandler(&log, nil)))
 	await := func(what string, low, high int64) {
 		for end := time.Now().Add(time.Minute); ; time.Sleep(time.Millisecond) {
 			runtime.GC()
@@ -73,7 +73,7 @@ func TestLimitFollowsTheLiveHeap(t *testing.T) {
 	runtime.KeepAlive(held)
 	await("within the budget again", 16<<20, 16<<20)
 	stop()
-	if n := strings.Count(log.String(), "more memory than its budget"); n != 1 {
+	if n := strings.Count(log.String(), "more memory than its budget"); n != 1 || !strings.Contains(log.String(), `next="ask for more"`) {
 		t.Errorf("%d warnings: %s", n, &log)
 	}
 }
