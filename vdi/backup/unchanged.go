@@ -116,10 +116,17 @@ func (s *staged) inUse(m *state.Map) error {
 	if s.update && s.level3 {
 		users = append(users, slices.DeleteFunc(m.ReadersOf(s.over.Vid), func(r *state.Session) bool { return r.Client == s.Client.ID() })...)
 	}
-	if len(users) > 0 {
-		return refuse(state.Busy, "VDI %s is in use by %s", s.Name, users[0].Owner)
+	if len(users) == 0 {
+		return nil
 	}
-	return nil
+	// A guest's session can outlast its use of the disk. An update gets no such advice, since an
+	// unlock leaves the readers.
+	user, unlock := users[0], ""
+	if !s.update && (user.Pins || !user.Read && user.Guest != "") {
+		unlock = fmt.Sprintf("; if %s no longer has the disk, %s frees the VDI", user.Guest,
+			Suggest("vdi lock unlock", []string{s.Name}))
+	}
+	return refuse(state.Busy, "VDI %s is in use by %s%s", s.Name, user.Owner, unlock)
 }
 
 // equals reports whether the working VDI descends from a snapshot, and no block was written since.

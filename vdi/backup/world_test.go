@@ -14,6 +14,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/sheepdog-go/sheepdog/cluster/client"
 	"github.com/sheepdog-go/sheepdog/cluster/state"
 	"github.com/sheepdog-go/sheepdog/tests/world"
 	"github.com/sheepdog-go/sheepdog/vdi"
@@ -187,6 +188,14 @@ func TestWhatDoesNotFitIsRefused(t *testing.T) {
 		d := w.Machine(0).Disk("copy")
 		refused(t, w, "copy", two, syscall.EBUSY, "in use by")
 		d.Close()
+		for _, guest := range []client.OpenOptions{{Guest: "qemu 7"}, {Guest: "qemu 7", ReadOnly: true, Pins: true}} {
+			held, err := w.Machine(0).Gateway().Open(w.Ctx, "copy", "", guest)
+			if err != nil {
+				t.Fatal(err)
+			}
+			refused(t, w, "copy", two, syscall.EBUSY, "`sheep vdi lock unlock copy` frees the VDI")
+			held.Close(w.Ctx)
+		}
 		fill(t, w, "copy", 0, 512, 3)
 		refused(t, w, "copy", two, nil, "`sheep vdi rollback copy -s 1` discards these changes")
 		w.Propose(&state.Command{Rollback: &state.Rollback{Name: "copy", Snap: "1"}})
