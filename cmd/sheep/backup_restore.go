@@ -157,6 +157,9 @@ func (s *shell) withRestore(c *cli.Context, omitted *omissions, f func(context.C
 		}
 	}
 	return s.withClient(c, func(ctx context.Context, cl *client.Client, propose proposer) error {
+		if cl.Map().ViewerTenant() != "" && !c.Bool("dry-run") { // before any advice that would not help
+			return &state.Error{Code: state.Denied, Text: "a tenant cannot restore backups: ask an operator"}
+		}
 		to := &backup.Target{Client: cl, Propose: propose, Copies: keep.copies, Code: keep.coding, Class: c.String("class"), Warn: s.backupWarning, Omitted: omitted.add}
 		if from != nil {
 			return f(ctx, from, to)
