@@ -183,9 +183,10 @@ func (s *survey) checkEvidence(ctx context.Context, cluster string, selected []*
 
 // linked reports whether a cluster has ever restored another one's VDI, or the reverse.
 func (s *survey) linked(cluster string) bool {
-	for prefix, c := range s.catalogs {
+	for _, c := range s.catalogs { // also those of users, whose names do not tell the cluster
 		for _, e := range c.VDIs {
-			if from := backup.ClusterOf(e.Succeeds); from != "" && (from == cluster) != (prefix == catalogsOf(cluster)) {
+			own := len(e.IDs) > 0 && backup.ClusterOf(e.IDs[0]) == cluster
+			if from := backup.ClusterOf(e.Succeeds); from != "" && (from == cluster) != own {
 				return true
 			}
 		}
@@ -275,6 +276,10 @@ func (s *survey) surplus(f *Folder, cluster string, heirs []entry) (list []*Poin
 	keep, last := make([]bool, len(f.Points)), maps.Clone(s.last)
 	delete(last, cluster)
 	for _, e := range heirs {
+		// The operators' catalog also lists a VDI that only a tenant backs up, but lacks its rule.
+		if !e.Included && slices.ContainsFunc(heirs, func(o entry) bool { return o.Included && o.IDs[0] == e.IDs[0] }) {
+			continue
+		}
 		byRule, _ := applyRule(ruleOf(e.Keep.Rule), f.Points, backup.ClusterOf(e.IDs[0]), last)
 		for i := range keep {
 			keep[i] = keep[i] || byRule[i]
