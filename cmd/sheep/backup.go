@@ -109,7 +109,7 @@ func (s *shell) backupRun(c *cli.Context) error {
 			if rows, err = s.backupDisks(ctx, style(c), run, disks); style(c) == output.JSON {
 				output.Value(s.out, rows)
 			}
-			room = archive.RoomRemedy(ctx, t, backup.ClusterOf(cl.Map().Cluster), err)
+			room = archive.RoomRemedy(ctx, t, cl.Map(), err)
 			return err
 		})
 		s.reportOutcome(ctx, cl.Map(), propose, outcomeOf(ctx, c.Args().Slice(), disks, rows, err))

@@ -9,6 +9,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/sheepdog-go/sheepdog/cluster/state"
 	"github.com/sheepdog-go/sheepdog/internal/units"
 	"github.com/sheepdog-go/sheepdog/vdi/backup"
 )
@@ -80,30 +81,39 @@ func (r *Run) warnOfSurplus(ctx context.Context, jobs []*job) {
 	}
 	for _, c := range slices.Sorted(maps.Keys(count)) {
 		r.warn(fmt.Sprintf("%s beyond the rule, for cluster %s, which may still be in use; if it makes no further backup, runs apply the rule after %s%s",
-			units.Count(count[c], "backup stays", "backups stay"), c, last[c].Add(activeFor).UTC().Format(time.DateOnly), surplusRemedy(ctx, r.To, backup.ClusterOf(r.Client.Map().Cluster), c, folders[c])))
+			units.Count(count[c], "backup stays", "backups stay"), c, last[c].Add(activeFor).UTC().Format(time.DateOnly), surplusRemedy(ctx, r.To, r.Client.Map(), c, folders[c])))
 	}
 }
 
+// ownVDIs are the names for a command that a run suggests. A tenant cannot judge the data of others
+// who share its target.
+func ownVDIs(m *state.Map) []string {
+	if tenant := m.ViewerTenant(); tenant != "" {
+		return []string{tenant + ".*"}
+	}
+	return nil
+}
+
 // surplusRemedy is for a run that has left a cluster's backups in some folders beyond the rule.
-func surplusRemedy(ctx context.Context, to Target, here, cluster string, folders []string) string {
+func surplusRemedy(ctx context.Context, to Target, m *state.Map, cluster string, folders []string) string {
 	s, err := newSurvey(ctx, to)
 	if err != nil {
 		return ""
 	}
-	for _, names := range [][]string{nil, folders} {
+	for _, names := range [][]string{ownVDIs(m), folders} {
 		d := s.offer(ctx, cluster, names)
 		concerned := func(part *FolderPart) bool {
 			return len(part.Goes) > 0 && slices.Contains(folders, part.Folder.Key+"/")
 		}
-		if d != nil && d.Scope != Unshared && slices.ContainsFunc(d.Parts, concerned) && d.leavesBackupsOf(here) {
+		if d != nil && d.Scope != Unshared && slices.ContainsFunc(d.Parts, concerned) && d.leavesBackupsOf(backup.ClusterOf(m.Cluster)) {
 			return fmt.Sprintf("; if it %s, %s deletes %s", d.condition(), d.Suggest(s.deleter, names), d.What())
 		}
 	}
 	return ""
 }
 
-// RoomRemedy is for a run of the cluster here that has failed, if the cause is a full target.
-func RoomRemedy(ctx context.Context, to Target, here string, failure error) (text string) {
+// RoomRemedy is for a run that has failed, if the cause is a full target.
+func RoomRemedy(ctx context.Context, to Target, m *state.Map, failure error) (text string) {
 	if !noRoom(failure) {
 		return ""
 	}
@@ -111,28 +121,29 @@ func RoomRemedy(ctx context.Context, to Target, here string, failure error) (tex
 	if err != nil {
 		return ""
 	}
+	here, names := backup.ClusterOf(m.Cluster), ownVDIs(m)
 	for _, cluster := range slices.Sorted(maps.Keys(s.last)) {
 		if cluster == here {
 			continue
 		}
 		// Without the run's catalog, the archive may not know what this cluster has restored.
-		if d := s.offer(ctx, cluster, nil); d != nil && d.leavesBackupsOf(here) && (d.Scope != Unshared || !errors.Is(failure, ErrCatalog)) {
-			text += "; " + s.advice(d, nil)
+		if d := s.offer(ctx, cluster, names); d != nil && d.leavesBackupsOf(here) && (d.Scope != Unshared || !errors.Is(failure, ErrCatalog)) {
+			text += "; " + s.advice(d, names)
 		}
-		text += s.folderAdvice(ctx, cluster, here)
+		text += s.folderAdvice(ctx, cluster, s.catalogs[catalogsOf(here+m.Access.Viewer)])
 	}
 	return text
 }
 
-// folderAdvice is for a cluster's folders that no run thins, because the cluster here backs up the
-// restored VDIs to others. The command takes one folder, so it names the largest.
-func (s *survey) folderAdvice(ctx context.Context, cluster, here string) string {
+// folderAdvice is for a cluster's folders that no run thins, because the runs with the catalog own
+// back up the restored VDIs to others. The command takes one folder, so it names the largest.
+func (s *survey) folderAdvice(ctx context.Context, cluster string, own *catalog) string {
 	d, err := s.plan(ctx, cluster, nil)
 	if err != nil {
 		return ""
 	}
 	parts := slices.DeleteFunc(d.Parts, func(part *FolderPart) bool {
-		return len(part.Stays) < len(part.Folder.heads) || !s.replaced(part.Folder, here)
+		return len(part.Stays) < len(part.Folder.heads) || !s.replaced(part.Folder, own)
 	})
 	if len(parts) == 0 {
 		return ""
@@ -151,10 +162,10 @@ func (s *survey) folderAdvice(ctx context.Context, cluster, here string) string 
 }
 
 // replaced reports whether all of a folder is history from before the fork, which no other cluster
-// continues, of a VDI that the cluster here has restored and has an intact backup of. It does not
-// go by the name, which an earlier VDI may have had.
-func (s *survey) replaced(f *Folder, here string) bool {
-	last, c := f.heads[len(f.heads)-1], s.catalogs[catalogsOf(here)]
+// continues, of a restored VDI in c that has an intact backup. It does not go by the name, which an
+// earlier VDI may have had. c may be nil.
+func (s *survey) replaced(f *Folder, c *catalog) bool {
+	last := f.heads[len(f.heads)-1]
 	heir := func(e entry) bool { return backup.ClusterOf(e.IDs[0]) != last.Cluster() }
 	pinned := func(p *Point) bool { return p.Head.VDI == "" || s.marked(nil, p) } // see Dir.Pin
 	if c == nil || len(f.lost) > 0 || !s.forks.succeeded(Link{f, last}) ||

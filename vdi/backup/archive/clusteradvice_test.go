@@ -13,7 +13,7 @@ import (
 
 func (p place) roomRemedy() (advice string) {
 	p.writing(func(to anyTarget) {
-		advice = archive.RoomRemedy(p.w.Ctx, to, p.m().Cluster, archive.ErrFull)
+		advice = archive.RoomRemedy(p.w.Ctx, to, p.m(), archive.ErrFull)
 	})
 	return advice
 }

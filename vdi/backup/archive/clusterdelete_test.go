@@ -286,11 +286,11 @@ func TestB12FullTarget(t *testing.T) {
 		place{site: b}.save("vm", "real")
 		c.restore("vm", newest, "vm")
 		d := c.open()
-		if advice := archive.RoomRemedy(w.Ctx, d, c.m().Cluster, errors.Join(archive.ErrCatalog, archive.ErrFull)); advice != "" {
+		if advice := archive.RoomRemedy(w.Ctx, d, c.m(), errors.Join(archive.ErrCatalog, archive.ErrFull)); advice != "" {
 			c.Errorf("without a catalog%s", advice)
 		}
 		_, err := c.tryTo(failing{d, func(*backup.Head) error { return archive.ErrFull }}, "vm")
-		advice := archive.RoomRemedy(w.Ctx, d, c.m().Cluster, err)
+		advice := archive.RoomRemedy(w.Ctx, d, c.m(), err)
 		d.Close()
 		c.follow(advice)
 		if len(c.points("vm")) != 2 {
