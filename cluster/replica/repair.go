@@ -313,7 +313,8 @@ func (l *leading) replaceLost(key objstore.Key, old *olderObject, why purpose) e
 	}
 	l.mu.Lock()
 	was := here.data.VersionOf(key)
-	ready := !l.ended() && l.uncommitted(key, 0, objstore.BlocksPerObject, 0) == 0
+	// A takeover commits nothing before the members are equal, which may need this object.
+	ready := !l.ended() && (l.takesOver() || l.uncommitted(key, 0, objstore.BlocksPerObject, 0) == 0)
 	sources, err := l.sources(there, was.LSN)
 	l.mu.Unlock()
 	if !ready || err != nil { // a set that is too small commits nothing: they may not have it
@@ -357,7 +358,7 @@ func (l *leading) fetchObject(here *objectHere, was objstore.Number, sources []s
 			break
 		}
 		if o.upTo < was.LSN {
-			if err := l.rewindBefore(was.LSN, o.upTo); err != nil {
+			if err := l.rewindBefore(key, was.LSN, o.upTo); err != nil {
 				return err
 			}
 		}

@@ -31,6 +31,8 @@ func (l *leading) sources(there []*objectThere, lsn uint64) (list []source, err 
 			default:
 				s.upTo = min(lsn, numbering.LastCommon(l.where().Terms, l.log.last, pos.Terms, pos.Last.LSN))
 			}
+		} else if l.takesOver() && o.m.acked < min(lsn, l.log.last) { // the entry is on its way
+			return nil, errLater
 		}
 		list = append(list, s)
 	}
@@ -44,7 +46,7 @@ func (l *leading) sources(there []*objectThere, lsn uint64) (list []source, err 
 // or clients would not send them again (R17, R19).
 //
 // Our copy is a mixture then, so the takeover begins again, and errLater ends the present one.
-func (l *leading) rewindBefore(changed, upTo uint64) error {
+func (l *leading) rewindBefore(key objstore.Key, changed, upTo uint64) error {
 	var b wire.Batch
 	defer b.End()
 	l.mu.Lock()
@@ -56,6 +58,9 @@ func (l *leading) rewindBefore(changed, upTo uint64) error {
 	end := max(upTo, data.Flushed().LSN)
 	// After a force, clients send everything again.
 	if end >= min(changed, data.Last().LSN) || l.agree.RecoveredAt == l.agree.Resumes || l.forced() {
+		if l.uncommitted(key, 0, objstore.BlocksPerObject, upTo) != 0 { // other members would still get it
+			return errLater
+		}
 		return nil
 	}
 	if l.change != nil { // a new takeover would forget it (R9)

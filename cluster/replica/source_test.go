@@ -102,3 +102,51 @@ func TestR17LossOutlivesThePrimaryThatFoundIt(t *testing.T) {
 		r.start(r.primary)
 	})
 }
+
+// loseFileUnnoticed has a secondary lose the object's file. Its primary hears nothing of that, and
+// tells it of no further commit, so its last entry stays in its tail.
+func (r *one) loseFileUnnoticed(m *world.Machine) {
+	r.T.Helper()
+	r.giveFile()
+	r.checkpoint(m)
+	r.when(func(m *world.Message) world.Fate {
+		if m.Kind == wire.KindCommits || m.Kind == wire.KindRotten {
+			return world.Lost
+		}
+		return world.Arrives
+	})
+	m.FS().Remove(r.file(m))
+	scrubbing(r.World, "1T")
+	r.Until(time.Minute, "the scrub misses the file", m.Node().Stores()[0].Group(objstore.GroupID(r.id)).Damaged)
+}
+
+// The member with the longest log was only silent, while the others lost their power. It has to
+// fetch an object that an entry of its tail has changed, and that entry cannot commit before.
+func TestR19DamagedObjectWithAnUncommittedEntryIsFetched(t *testing.T) {
+	for _, c := range []struct{ copies, survived int }{{2, 0}, {3, 0}, {3, 1}, {3, 2}} {
+		t.Run(fmt.Sprintf("%+v", c), func(t *testing.T) {
+			withOne(t, world.Options{Nodes: 7, Copies: c.copies, Groups: 16, LoseUnsynced: true}, func(t *testing.T, r *one) {
+				scrubbing(r.World, "1")
+				silent, rest := r.others[0], append([]*world.Machine{r.primary}, r.others[1:]...)
+				r.loseFileUnnoticed(silent)
+				for i := range 2 {
+					if r.write(1+int64(i), 2); i < c.survived {
+						r.primary.Node().Stores()[0].SyncWait()
+					}
+				}
+				silent.Pause()
+				r.Kill(world.Power, rest...)
+				r.Pass(10 * time.Second)
+				r.when(nil)
+				r.start(rest...)
+				silent.Resume()
+				for block, want := range []byte{1, 2, 2} {
+					if got := r.read(int64(block)); got != want {
+						t.Errorf("block %d reads %d", block, got)
+					}
+				}
+				r.Whole()
+			})
+		})
+	}
+}
