@@ -86,9 +86,7 @@ func (c *localCopy) found() {
 func (c *localCopy) close() {
 	c.dropIncoming()
 	c.endClaim()
-	if c.move != nil {
-		c.move.off = true
-	}
+	c.endMove()
 	c.store, c.data = nil, nil
 	if c.state != lost {
 		c.state = whole

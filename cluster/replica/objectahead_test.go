@@ -194,6 +194,70 @@ func TestR20ObjectAheadIsWrittenDuringItsMove(t *testing.T) {
 	}
 }
 
+// The object gets ahead during the move: a takeover has lost another one, and rewinds the log.
+func TestR20LogIsRewoundDuringAMove(t *testing.T) {
+	withOne(t, world.Options{Nodes: 5, Copies: 2, MinCopies: 1, Disks: 2, Groups: 16, LoseUnsynced: true}, func(t *testing.T, r *one) {
+		scrubbing(r.World, "1")
+		primary, index := r.primary, r.index+1
+		for r.Map().GroupFor(r.Map().Working("d"), index) != r.id {
+			index++
+		}
+		off := int64(index) * objstore.ObjectSize
+		put := func(data []byte) {
+			if _, err := r.disk.WriteAt(data, off); err != nil {
+				t.Fatal(err)
+			}
+		}
+		if err := r.disk.Flush(); err != nil {
+			t.Fatal(err)
+		}
+		r.write(0, 2)
+		for range 8 {
+			put(twin(1))
+		}
+		from := r.dir(primary)
+		r.guest.Kill()
+		r.Kill(world.Power, primary, r.others[0])
+		primary.FS().Remove(r.file(primary))
+		r.Pass(30 * time.Second)
+		r.come()
+
+		var begun, fetched, waits atomic.Bool
+		r.when(func(m *world.Message) world.Fate {
+			switch {
+			case m.Group != uint32(r.id) || m.From != primary.Host:
+			case m.Kind == wire.KindUnitList && !begun.Swap(true):
+				return world.Fate(300 * time.Millisecond)
+			case m.Kind == wire.KindSyncEnd:
+				fetched.Store(true)
+				return world.Lost
+			}
+			return world.Arrives
+		})
+		r.start(primary, r.others[0])
+		r.Until(time.Minute, "the takeover resyncs the member", begun.Load)
+		_, to := r.disks(primary)
+		written := make(chan struct{})
+		primary.Disturb(func(op, name string) error {
+			if op == "sync" && !strings.HasPrefix(name, from) && strings.Contains(name, "/obj/") && !waits.Swap(true) {
+				<-written
+			}
+			return nil
+		})
+		go func() {
+			defer close(written)
+			r.Until(time.Minute, "the move waits, and the object is fetched", func() bool { return waits.Load() && fetched.Load() })
+			r.others[0].Kill() // or it would take over, and its resync would end the move
+			put(twin(2))
+		}()
+		r.Until(time.Minute, "the group moves", func() bool { // it fails if it meets the lost object first
+			return primary.Node().Engine().Move(r.Ctx, r.id, to, func() {}) == nil
+		})
+		<-written
+		r.disk.Holds(twin(2), off, "after the move")
+	})
+}
+
 // endResync leaves a member as its own takeover does before the first entry.
 func (r *one) endResync(member *world.Machine) {
 	r.T.Helper()
@@ -225,9 +289,26 @@ func TestR19DeletionAheadIsCompared(t *testing.T) {
 	})
 }
 
+// moveBeforeTakeover resumes the set without its primary. A member moves its copy to its other
+// drive before the new primary has asked it.
+func (r *one) moveBeforeTakeover(member *world.Machine) {
+	r.T.Helper()
+	node := member.Node().Self().Node
+	r.Propose(&state.Command{StartMaintenance: &state.StartMaintenance{Node: node, For: time.Hour, Force: true}})
+	r.Kill(world.Power)
+	r.when(lose(wire.KindActivate))
+	r.startAllBut(r.primary)
+	r.Until(time.Minute, "the set resumes", func() bool { return slices.Contains(r.group().InSync, member.Node().Self()) })
+	_, to := r.disks(member)
+	r.move(member, to)
+	r.Propose(&state.Command{EndMaintenance: &state.EndMaintenance{Node: node}})
+}
+
 // compareAhead takes the member that interrupt returns through the next takeover.
 func compareAhead(t *testing.T, interrupt func(*one) *world.Machine) {
-	for _, c := range []struct{ checkpoint, leads bool }{{false, false}, {false, true}, {true, false}, {true, true}} {
+	for _, c := range []struct{ checkpoint, leads, moves bool }{
+		{}, {leads: true}, {checkpoint: true}, {checkpoint: true, leads: true}, {leads: true, moves: true},
+	} {
 		t.Run(fmt.Sprintf("%+v", c), func(t *testing.T) {
 			withOne(t, world.Options{Nodes: 5, Disks: 2}, func(t *testing.T, r *one) {
 				member, other := interrupt(r), r.others[0]
@@ -236,6 +317,9 @@ func compareAhead(t *testing.T, interrupt func(*one) *world.Machine) {
 				}
 				if r.endResync(member); c.checkpoint {
 					r.checkpoint(member)
+				}
+				if c.moves {
+					r.moveBeforeTakeover(member)
 				}
 				follower := map[bool]*world.Machine{false: member, true: other}[c.leads].Node().Self().Node
 				r.Propose(&state.Command{StartMaintenance: &state.StartMaintenance{Node: follower, For: time.Hour, Force: true}})

@@ -30,7 +30,7 @@ import (
 type move struct {
 	to     *objstore.Store
 	paused bool // no entry is taken
-	off    bool // a resync wants to begin, or the copy was given up: the move is to end
+	off    bool // the copy is to change without entries, or was given up: the move is to end
 }
 
 const (
@@ -310,6 +310,11 @@ func (m *mover) seal(ctx context.Context) error {
 	if _, err := m.pass(ctx, true); err != nil {
 		return err
 	}
+	if m.src.AheadOfLog() { // versions do not show a deletion, but a rewound log says the same (R19)
+		if err := m.dst.Rewind(objstore.Number{}); err != nil {
+			return err
+		}
+	}
 	if err := m.dst.SetTermStarts(m.src.TermStarts()); err != nil {
 		return err
 	}
@@ -386,11 +391,15 @@ func (c *localCopy) unpause() {
 
 // holdsResync says that a resync of us has to wait until a move has ended, and ends it.
 func (c *localCopy) holdsResync() bool {
-	if c.move == nil {
-		return false
+	c.endMove()
+	return c.move != nil
+}
+
+// endMove has a move that is under way fail with ErrBusy.
+func (c *localCopy) endMove() {
+	if c.move != nil {
+		c.move.off = true
 	}
-	c.move.off = true
-	return true
 }
 
 // resume does what waited while the group was paused.

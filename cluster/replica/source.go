@@ -54,6 +54,7 @@ func (l *leading) rewindBefore(key objstore.Key, changed, upTo uint64) error {
 	if l.ended() {
 		return errLater
 	}
+	l.local.endMove() // it takes versions for entries of this log
 	data := l.local.data
 	end := max(upTo, data.Flushed().LSN)
 	// After a force, clients send everything again.
