@@ -117,7 +117,7 @@ func (o *options) ready() error {
 // detach leaves the caller's session, streams and directory, whose file system can then be
 // unmounted. Until now, a key command could ask for a password on the terminal.
 func (o *options) detach() error {
-	leader, _ := unix.Getsid(0)
+	leader, _ := unix.IoctlGetUint32(unix.Stderr, unix.TIOCGSID) // 0: it is not the session's terminal
 	if _, err := unix.Setsid(); err != nil {
 		return err
 	}
@@ -127,7 +127,7 @@ func (o *options) detach() error {
 		}
 	}
 	given := []int{unix.Stdin, unix.Stdout}
-	if !keepsLog(leader) {
+	if !keepsLog(int(leader)) {
 		given = append(given, unix.Stderr)
 	}
 	// flock(1) has its lock on the next descriptor, and bats its output. Our own close on exec.
@@ -160,7 +160,7 @@ func refersTo(fd int, path string) bool {
 // keepsLog reports whether the log may continue on standard error: a file, a terminal, or systemd's
 // journal. The reader of a pipe or another socket may wait for its end, as $(sheep-nbd ... 2>&1)
 // and ssh do. So may the reader of a pseudo-terminal, which is therefore released when the leader
-// of the caller's session ends.
+// of its session ends, or at once if it has none.
 func keepsLog(leader int) bool {
 	const firstPTYMajor, lastPTYMajor = 136, 143
 	var st unix.Stat_t
@@ -169,7 +169,7 @@ func keepsLog(leader int) bool {
 	}
 	kind, major := st.Mode&unix.S_IFMT, unix.Major(uint64(st.Rdev))
 	if kind == unix.S_IFCHR && major >= firstPTYMajor && major <= lastPTYMajor {
-		return afterExit(leader, func() { _ = release(unix.Stderr) }) == nil
+		return leader != 0 && afterExit(leader, func() { _ = release(unix.Stderr) }) == nil
 	}
 	return kind == unix.S_IFREG || kind == unix.S_IFCHR || os.Getenv("JOURNAL_STREAM") == fmt.Sprintf("%d:%d", st.Dev, st.Ino)
 }
