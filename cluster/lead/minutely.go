@@ -30,7 +30,7 @@ const (
 // minutes is what a leader remembers of minutely snapshots. Leader.mu guards it.
 type minutes struct {
 	minute  time.Time
-	tried   map[uint64]bool // the VDIs whose snapshots were begun in that minute, by identity
+	tried   map[string]bool // the VDIs whose snapshots were begun in that minute, by name
 	expired time.Time       // the last period whose expired snapshots were all deleted
 
 	setbacks map[uint16]setback // by pool; absent: its last batch was not too slow
@@ -82,7 +82,7 @@ func (l *Leader) everyMinute(ctx context.Context, m *state.Map, now time.Time, b
 	minute, period := now.Truncate(time.Minute), now.Add(-time.Minute/2).Truncate(expiryPeriod)
 	l.mu.Lock()
 	if !l.minutes.minute.Equal(minute) {
-		l.minutes.minute, l.minutes.tried = minute, map[uint64]bool{}
+		l.minutes.minute, l.minutes.tried = minute, map[string]bool{}
 	}
 	tried, expired := l.minutes.tried, l.minutes.expired.Equal(period)
 	batch := l.minutes.nextBatch(m, l.ruled, now, others)
@@ -93,7 +93,7 @@ func (l *Leader) everyMinute(ctx context.Context, m *state.Map, now time.Time, b
 			l.mu.Lock()
 			defer l.mu.Unlock()
 			for _, v := range batch {
-				tried[v.Identity()] = done
+				tried[v.Name] = done
 			}
 			return done
 		})
@@ -128,7 +128,7 @@ func (n *minutes) nextBatch(m *state.Map, ruled []*state.VDI, now time.Time, oth
 	})
 	stalls := stalledPools(m)
 	isDue := func(v *state.VDI) bool {
-		return !v.Unwritten && !n.tried[v.Identity()] && !takenIn(m, v, now.Truncate(time.Minute))
+		return !v.Unwritten && !n.tried[v.Name] && !takenIn(m, v, now.Truncate(time.Minute))
 	}
 	isBusy := func(v *state.VDI) bool {
 		return slices.Contains(others, workingVDI{v.Vid, v.Gen}) || v.State != state.Working || v.Quiesce != nil ||

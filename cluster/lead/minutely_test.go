@@ -73,7 +73,7 @@ func TestW2BatchesHaveWholeGuests(t *testing.T) {
 // size, and with a ! if it was given up.
 func (d *directory) batches(l *Leader, reporting []*state.Group) (text string) {
 	time.Sleep(time.Until(time.Now().Truncate(time.Minute).Add(time.Minute)))
-	l.minutes.tried = map[uint64]bool{}
+	l.minutes.tried = map[string]bool{}
 	for ; ; time.Sleep(rulesPeriod) {
 		d.now = time.Now()
 		batch := l.minutes.nextBatch(d.m, ruled(d.m), d.now, nil)
@@ -81,7 +81,7 @@ func (d *directory) batches(l *Leader, reporting []*state.Group) (text string) {
 			return strings.TrimSpace(text)
 		}
 		for _, v := range batch {
-			l.minutes.tried[v.Identity()] = true
+			l.minutes.tried[v.Name] = true
 		}
 		closing := d.must(*closeBatch(batch, d.now)).Index
 		for _, g := range reporting {
@@ -119,6 +119,18 @@ func TestW2FailingBatchesBackOff(t *testing.T) {
 		expect(d.m.Groups, "1", "3 10", "13")
 		expect(fast, "13!")
 		expect(d.m.Groups, "3 10", "13")
+	})
+}
+
+func TestW2BatchesOfVDIsWithOneIdentity(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		d, l := newGuests(t, 11), &Leader{closings: map[uint64]*closing{}}
+		for _, v := range d.m.VDIs { // as after a mirror set's return to a round
+			v.Disk = d.m.Index
+		}
+		if got := d.batches(l, d.m.Groups); got != "30 3" {
+			t.Errorf("the batches are %q", got)
+		}
 	})
 }
 
