@@ -80,6 +80,13 @@ func TestRecoveryTakesTheNewestOfTheVDIsOwnBlocks(t *testing.T) {
 	if want := (damagedDisk{0: 1, 1: 2, 2: 9, 3: 0}); !reflect.DeepEqual(disk, want) {
 		t.Errorf("the VDI has %v, want %v", disk, want)
 	}
+
+	other.Disk, other.Gen = vm.Disk, vm.Gen // as after a mirror set's return to a round
+	add("here", other, block(0, other.Disk, 3))
+	delete(disk, 0)
+	if err := r.Run(); err != nil || disk[0] != 1 {
+		t.Errorf("the VDI has %d, from one that shares its identity: %v", disk[0], err)
+	}
 }
 
 func FuzzParse(f *testing.F) {

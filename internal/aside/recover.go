@@ -90,7 +90,7 @@ func (r *Recovery) newest(key objstore.Key, names []string) map[uint16]version {
 		}
 		for _, b := range l.Blocks {
 			was, has := chosen[b.Index]
-			if owns(b.Disk, l.Gen) && (!has || cmp.Or(cmp.Compare(l.Gen, was.gen), cmp.Compare(l.LSN, was.lsn)) > 0) {
+			if owns(b.Disk, l.Vid, l.Gen) && (!has || cmp.Or(cmp.Compare(l.Gen, was.gen), cmp.Compare(l.LSN, was.lsn)) > 0) {
 				chosen[b.Index] = version{l.Gen, l.LSN, b.Data}
 			}
 		}
@@ -100,17 +100,21 @@ func (r *Recovery) newest(key objstore.Key, names []string) map[uint16]version {
 
 // history returns a test of whether the VDI descends from a layer of a disk. If the map has
 // forgotten the disk, that is assumed unless the family has other VDIs, whose data it might be.
-func (r *Recovery) history() func(disk, gen uint64) bool {
+func (r *Recovery) history() func(disk uint64, vid objstore.Vid, gen uint64) bool {
 	last, alone := map[uint64]uint64{}, true
 	for _, v := range r.Map.VDIs {
 		if v.Root == r.VDI.Root {
 			last[v.Disk], alone = 0, alone && (v.Name == r.VDI.Name || v.Dead())
 		}
 	}
+	chain := map[objstore.Vid]bool{}
 	for v := r.VDI; v != nil; v = r.Map.VDI(v.Parent) {
-		last[v.Disk] = max(last[v.Disk], v.Gen)
+		last[v.Disk], chain[v.Vid] = max(last[v.Disk], v.Gen), true
 	}
-	return func(disk, gen uint64) bool {
+	return func(disk uint64, vid objstore.Vid, gen uint64) bool {
+		if v := r.Map.VDI(vid); v != nil && v.Gen == gen && v.Disk == disk && !chain[vid] {
+			return false // of a VDI that shares the identity
+		}
 		upTo, known := last[disk]
 		return gen <= upTo || !known && alone
 	}
