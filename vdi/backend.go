@@ -58,7 +58,7 @@ type BackendOptions struct {
 
 // NewBackend serves the VDIs that c sees.
 func NewBackend(c *client.Client, o BackendOptions) *Backend {
-	b := &Backend{c: c, o: o, writers: new(writers)}
+	b := &Backend{c: c, o: o, writers: &writers{c: c}}
 	if o.Only != "" {
 		name, snap := SplitName(o.Only)
 		if v, err := c.Map().Lookup(name, snap); err == nil {
@@ -167,7 +167,7 @@ func (b *Backend) OpenBy(ctx context.Context, export string,
 	dev := NewDevice(d)
 	dev.maps, dev.pins, dev.thin = b.c.Map, pinned(m, v), b.o.Thin
 	if !info.ReadOnly && !v.Shared {
-		dev.seat = b.writers.sit(v.Identity(), peer)
+		dev.seat = b.writers.sit(v.Ref(), peer)
 	}
 	context.AfterFunc(ctx, func() {
 		dev.gone.Store(true)
@@ -204,36 +204,25 @@ func (b *Backend) Current() string { return b.only(b.c.Map()) }
 // renamed or rolled back, and a snapshot also when its disk is deleted, though another disk may
 // take the name.
 func (b *Backend) only(m *state.Map) string {
-	identity, last := b.o.Identity, b.served.Load()
+	last := b.served.Load()
 	name, snap := SplitName(b.o.Only)
-	if identity == 0 && last != nil {
-		if snap == "" {
-			return last.currentName(m)
-		}
-		identity = last.identity
-	}
-	if identity == 0 {
+	if last == nil || b.o.Identity != 0 && b.o.Identity != last.Identity {
 		return b.o.Only
 	}
-	if snap == "" {
-		if v := m.Disk(name, identity); v != nil {
-			return v.Name
-		}
+	if snap == "" && b.o.Identity == 0 {
+		return last.currentName(m)
+	}
+	v := m.Find(last.Ref)
+	if named, _ := m.Lookup(name, snap); v == nil || v == named {
 		return b.o.Only
 	}
-	if v, err := m.Lookup(name, snap); err == nil && v.Identity() == identity {
-		return b.o.Only
-	}
-	if i := slices.IndexFunc(m.VDIs, func(v *state.VDI) bool { return v.State == state.Frozen && v.Identity() == identity }); i >= 0 {
-		return m.VDIs[i].Address()
-	}
-	return b.o.Only
+	return v.Address()
 }
 
 // Follow notes that v was opened under the name Current, but not by Open. From now on Current
 // follows v when it is renamed.
 func (b *Backend) Follow(m *state.Map, v *state.VDI) {
-	if last := b.served.Load(); last == nil || last.identity != v.Identity() {
+	if last := b.served.Load(); last == nil || last.Identity != v.Identity() || last.Trace != v.Trace() {
 		b.remember(m, v)
 	}
 }

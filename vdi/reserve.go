@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"syscall"
 
+	"github.com/sheepdog-go/sheepdog/cluster/state"
 	"github.com/sheepdog-go/sheepdog/nbd"
 )
 
@@ -19,12 +20,17 @@ type Reservation struct{ seat *seat }
 // Reserve makes a Reservation that has not taken the disk yet. An NBD client with the same name, as
 // nbd.Peer.Client gives it, shares its place. No other Reservation may have that name. End it.
 func (b *Backend) Reserve(identity uint64, name string) *Reservation {
-	return &Reservation{b.writers.watch(identity, name)}
+	return b.ReserveRef(state.Ref{Identity: identity}, name)
+}
+
+// ReserveRef is Reserve for one of the VDIs that may share an identity.
+func (b *Backend) ReserveRef(ref state.Ref, name string) *Reservation {
+	return &Reservation{b.writers.watch(ref, name)}
 }
 
 // watch seats a client that does not write now, and that learns when another one does.
-func (w *writers) watch(identity uint64, name string) *seat {
-	s := w.sitAs(identity, name, nbd.Peer{})
+func (w *writers) watch(ref state.Ref, name string) *seat {
+	s := w.sitAs(ref, name, nbd.Peer{})
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	if len(s.u.seats) == 1 { // otherwise it shares the place of a connected client
@@ -66,7 +72,7 @@ func (r *Reservation) take(writes bool) error {
 // Yield lets others write a disk that was taken. It can be taken again until one of them does.
 func (r *Reservation) Yield() {
 	r.End()
-	r.seat = r.seat.w.watch(r.seat.u.disk.identity, r.seat.u.name)
+	r.seat = r.seat.w.watch(r.seat.u.disk.ref, r.seat.u.name)
 }
 
 // End gives the place up.

@@ -3,11 +3,14 @@ package vdi
 import (
 	"context"
 	"fmt"
+	"slices"
 	"sync"
 	"sync/atomic"
 	"syscall"
 	"time"
 
+	"github.com/sheepdog-go/sheepdog/cluster/client"
+	"github.com/sheepdog-go/sheepdog/cluster/state"
 	"github.com/sheepdog-go/sheepdog/cluster/wire"
 	"github.com/sheepdog-go/sheepdog/internal/program"
 	"github.com/sheepdog-go/sheepdog/nbd"
@@ -28,8 +31,9 @@ import (
 // All states end when the client's last connection to the disk does. A guest that migrates waits
 // for a moment: its new process begins to write before the old one has ended.
 type writers struct {
+	c     *client.Client
 	mu    sync.Mutex // guards what follows, and the fields of disks and users
-	disks map[uint64]*openDisk
+	disks []*openDisk
 }
 
 // writerWait is how long a client's first change waits for another client to leave.
@@ -40,9 +44,9 @@ const checkWait = 8 * time.Second
 
 // openDisk is a disk that clients have open.
 type openDisk struct {
-	identity uint64
-	users    map[string]*user // by nbd.Peer.Client
-	writer   *user            // who may change it, or nil
+	ref    state.Ref        // as it was first opened
+	users  map[string]*user // by nbd.Peer.Client
+	writer *user            // who may change it, or nil
 }
 
 // user is a client that has a disk open, on any number of connections.
@@ -89,21 +93,22 @@ func (e *takenError) Error() string { return e.text }
 func (e *takenError) Is(target error) bool { return target == syscall.ENOSPC }
 
 // sit counts one more connection of a client to a disk.
-func (w *writers) sit(identity uint64, peer nbd.Peer) *seat {
-	return w.sitAs(identity, peer.Client(), peer)
+func (w *writers) sit(ref state.Ref, peer nbd.Peer) *seat {
+	return w.sitAs(ref, peer.Client(), peer)
 }
 
-func (w *writers) sitAs(identity uint64, client string, peer nbd.Peer) *seat {
+func (w *writers) sitAs(ref state.Ref, client string, peer nbd.Peer) *seat {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	disk := w.disks[identity]
-	if disk == nil {
-		disk = &openDisk{identity: identity, users: make(map[string]*user)}
-		if w.disks == nil {
-			w.disks = make(map[uint64]*openDisk)
-		}
-		w.disks[identity] = disk
+	m := w.c.Map()
+	i := slices.IndexFunc(w.disks, func(d *openDisk) bool { return m.Same(d.ref, ref) && m.Find(d.ref) != nil })
+	if i < 0 { // one that the map cannot find may be it as well
+		i = slices.IndexFunc(w.disks, func(d *openDisk) bool { return m.Same(d.ref, ref) })
 	}
+	if i < 0 {
+		i, w.disks = len(w.disks), append(w.disks, &openDisk{ref: ref, users: make(map[string]*user)})
+	}
+	disk := w.disks[i]
 	u := disk.users[client]
 	if u == nil {
 		u = &user{name: client, disk: disk, seats: make(map[*seat]bool)}
@@ -298,7 +303,7 @@ func (s *seat) standLocked() []change {
 	u.writes.Store(false)
 	delete(disk.users, u.name)
 	if len(disk.users) == 0 {
-		delete(s.w.disks, disk.identity)
+		s.w.disks = slices.DeleteFunc(s.w.disks, func(d *openDisk) bool { return d == disk })
 	}
 	if disk.writer != u {
 		return nil

@@ -67,10 +67,12 @@ func (k *books) unattended() (list []*session) {
 
 // writer is the live session in which a working VDI is written, nil if there is none. It may have
 // been opened under another name. mu is held.
-func (k *books) writer(v *state.VDI) *session {
+func (k *books) writer(m *state.Map, v *state.VDI) *session {
 	for s := range k.held {
 		if v != nil && s.writer && s.identity == v.Identity() && s.deadErr() == nil {
-			return s
+			if its := s.disk(m); its != nil && its.Vid == v.Vid { // VDIs can share an identity
+				return s
+			}
 		}
 	}
 	return nil

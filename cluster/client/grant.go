@@ -148,7 +148,7 @@ func (c *Client) newSession(m *state.Map, v *state.VDI, ses *state.Session, name
 	s.ctx, s.end = context.WithCancelCause(c.ctx)
 	s.groups.at = make([]atomic.Pointer[sgroup], pool.PGs)
 	s.groups.followed, s.groups.coveredAt = m.Index, m.Index
-	id := &ident{vid: v.Vid, gen: v.Gen, size: v.Size, name: v.Name, working: v.SnapID == 0, index: m.Index}
+	id := &ident{vid: v.Vid, gen: v.Gen, size: v.Size, name: v.Name, working: v.SnapID == 0, index: m.Index, trace: v.Trace()}
 	if ses != nil {
 		id.sess, id.sessGen = ses.ID, ses.Gen
 	}

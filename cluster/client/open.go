@@ -123,7 +123,7 @@ func (c *Client) openWriter(ctx context.Context, name string, w wish) (*session,
 	for {
 		c.books.mu.Lock()
 		m := c.Map()
-		s := c.books.writer(m.Working(name))
+		s := c.books.writer(m, m.Working(name))
 		if s != nil && s == sure {
 			s.users++
 			s.unattended = false
@@ -218,6 +218,15 @@ func (d *Disk) Name() string { return d.s.name }
 // Identity tells the disk, or the snapshot, from others that had its name or will have it
 // (state.VDI).
 func (d *Disk) Identity() uint64 { return d.s.identity }
+
+// Ref refers to the disk, or the snapshot, as the Client has seen it last.
+func (d *Disk) Ref() state.Ref {
+	id := d.s.ident.Load()
+	if d.s.snap {
+		return state.Ref{Name: d.s.name, Identity: d.s.identity, Trace: id.trace}
+	}
+	return state.Ref{Name: id.name, Identity: d.s.identity, Trace: id.trace}
+}
 
 // Waiting says where the requests are whose Op.Gone is this one, and what they wait for: a line for
 // each. It is for logs, and takes its time.

@@ -216,7 +216,7 @@ func (s *session) renewOnce(ctx context.Context, r *renewal) (err error, final b
 		s.passed(v.Gen)
 	}
 	s.mu.Unlock()
-	s.ident.Store(&ident{vid: v.Vid, gen: v.Gen, size: v.Size, name: v.Name, working: true, sess: ses.ID, sessGen: ses.Gen, index: m.Index})
+	s.ident.Store(&ident{vid: v.Vid, gen: v.Gen, size: v.Size, name: v.Name, working: true, sess: ses.ID, sessGen: ses.Gen, index: m.Index, trace: v.Trace()})
 	return nil, false
 }
 

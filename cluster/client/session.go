@@ -61,7 +61,8 @@ type session struct {
 // disk is the working VDI of the disk that the session was opened for, whatever its name is by now;
 // nil if it is gone.
 func (s *session) disk(m *state.Map) *state.VDI {
-	return m.Disk(s.ident.Load().name, s.identity)
+	id := s.ident.Load()
+	return m.Find(state.Ref{Name: id.name, Identity: s.identity, Trace: id.trace})
 }
 
 // target is what a session was opened for.
@@ -95,6 +96,8 @@ type ident struct {
 	working bool   // the vid is not a snapshot's
 	name    string // of the VDI, without a snapshot's tag
 	index   uint64 // of the map that says so: a primary must have applied it
+
+	trace state.Trace
 }
 
 // localEpoch is the epoch of requests that don't travel through a connection.
@@ -208,6 +211,7 @@ func (s *session) follow(m *state.Map, b *wire.Batch) {
 	}
 	now := *old
 	now.vid, now.gen, now.size, now.name, now.working = v.Vid, v.Gen, v.Size, v.Name, v.SnapID == 0
+	now.trace = v.Trace()
 	if now != *old || v.Reconnect > old.index {
 		now.index = m.Index
 		// Or it was granted another session just now, and the map is followed once more.

@@ -30,7 +30,7 @@ func (c *Client) tellResent(m *state.Map) {
 		}
 		// A session that is over here, or only about to begin, has nothing to send again; one that
 		// is being opened again keeps what it had.
-		if s := c.books.writer(v); s == nil || s.ident.Load().sess == ses.ID && s.whole(m) {
+		if s := c.books.writer(m, v); s == nil || s.ident.Load().sess == ses.ID && s.whole(m) {
 			c.tell(s, ses.ID, m.Index)
 		}
 	}

@@ -25,7 +25,7 @@ func (m *Manager) freeCopies(ctx context.Context, before *state.Map, set *state.
 		return err
 	}
 	for _, was := range before.Members(set.Name) {
-		switch v := after.Disk(was.Name, was.Identity()); {
+		switch v := after.Find(was.Ref()); {
 		case v == nil || v.MirrorID != "":
 		case set.Joiner(was.MirrorID) != nil:
 			m.warn("", "Warning: the unfinished copy of %s has %s. It is called %s now, and is not mirrored.", was.Name, ageOf(before, was), v.Name)

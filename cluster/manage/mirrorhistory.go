@@ -121,7 +121,7 @@ func (m *Manager) promoteTo(ctx context.Context, before *state.Map, cmd state.Co
 	var otherKeys []string
 	for _, was := range before.Members(set) {
 		to := moment.Of(was.MirrorID)
-		if v := after.Disk(was.Name, was.Identity()); to == nil && v != nil {
+		if v := after.Find(was.Ref()); to == nil && v != nil {
 			m.warn("", "Warning: that moment does not have %s. Its copy is called %s now, and is not mirrored.", was.Name, v.Name)
 		} else if to != nil && to.Encryption != nil && (was.Encryption == nil || to.Encryption.Key != was.Encryption.Key) {
 			otherKeys = append(otherKeys, to.Moment.Name)

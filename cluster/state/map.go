@@ -393,6 +393,9 @@ type VDI struct {
 // Identity tells a VDI from others that have its name at another time. It stays the same when a
 // snapshot of a working VDI is taken, which gives the VDI another vid and generation. It is another
 // one when the VDI was deleted and created again.
+//
+// VDIs with different names can share an identity: the copies of a mirror set that has returned to
+// a round, and snapshots whose layers began in one command. A Ref tells them apart.
 func (v *VDI) Identity() uint64 {
 	if v.SnapID != 0 {
 		return v.Gen

@@ -1,7 +1,7 @@
 package state
 
 // RenameVDI gives a disk another name, with all its snapshots, also while clients have it open.
-// What they have open is known by its identity (Map.Disk).
+// What they have open is known by a Ref.
 type RenameVDI struct {
 	Name, New string
 	// Filled is the identity of a disk that was filled under its RestoringName. Without it such a
@@ -63,17 +63,8 @@ func (e *edit) setName(list []*VDI, name string) {
 }
 
 // Disk is the working VDI of the disk with this identity, nil if the disk is gone. It had this name
-// when it was last looked at, and may have another one by now.
+// when it was last looked at, and may have another one by now. Then the result may be another VDI
+// that shares the identity; Find tells them apart.
 func (m *Map) Disk(name string, identity uint64) *VDI {
-	if v := m.Working(name); v != nil && v.Identity() == identity {
-		return v
-	}
-	if m.AtLevel(2) {
-		for _, v := range m.VDIs {
-			if v.State <= Closing && v.Identity() == identity {
-				return v
-			}
-		}
-	}
-	return nil
+	return m.Find(Ref{Name: name, Identity: identity})
 }

@@ -209,7 +209,7 @@ func (s *service) sizes(last uint64) <-chan uint64 {
 		}
 		changed, cancel := s.disks.watcher.Subscribe()
 		defer cancel()
-		from := sizes(s.ctx, s.disks.watcher.Map, changed, s.disks.vdi.Address(), s.disks.vdi.Identity(), last)
+		from := sizes(s.ctx, s.disks.watcher.Map, changed, s.disks.vdi.Ref(), last)
 		for to := (chan uint64)(nil); ; {
 			select {
 			case last = <-from:
@@ -318,15 +318,11 @@ func runDevice(ctx context.Context, a *nbdkernel.Attachment, o *options, resized
 
 // sizes tells the VDI's size when it is another than last. What another VDI of the same name has,
 // once this one is deleted, is none of the device's business.
-func sizes(ctx context.Context, newest func() *state.Map, changed <-chan struct{}, target string, identity, last uint64) <-chan uint64 {
+func sizes(ctx context.Context, newest func() *state.Map, changed <-chan struct{}, ref state.Ref, last uint64) <-chan uint64 {
 	resized := make(chan uint64, 1)
 	size := func() uint64 {
-		name, snap := vdi.SplitName(target)
-		v := newest().Disk(name, identity)
-		if snap != "" {
-			v, _ = newest().Lookup(name, snap)
-		}
-		if v == nil || v.Identity() != identity {
+		v := newest().Find(ref)
+		if v == nil {
 			return 0
 		}
 		return v.Size

@@ -42,7 +42,7 @@ func anotherDisk(t *testing.T) {
 		default:
 		}
 		return cur
-	}, changed, "disk", was.Identity(), 64<<20)
+	}, changed, was.Ref(), 64<<20)
 	apply(&state.Command{DeleteVDI: &state.DeleteVDI{Name: "disk", Force: true}})
 	apply(&state.Command{CreateVDI: &state.CreateVDI{Name: "disk", Size: 128 << 20}})
 	now := m.Working("disk")

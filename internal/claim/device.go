@@ -52,7 +52,7 @@ func (d *device) bind(c *claim) { d.c, d.unbind = c, context.AfterFunc(c.valid, 
 // watch has the claims follow the changes of an export that was opened for this connection.
 func (d *device) watch(inner nbd.Device, disk *client.Disk) {
 	inner.(*vdi.Device).OnChange(func(begins bool) bool {
-		d.k.noteChange(disk.Identity(), d.c, begins)
+		d.k.noteChange(disk.Ref(), d.c, begins)
 		return true
 	})
 }

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/sheepdog-go/sheepdog/cluster/client"
+	"github.com/sheepdog-go/sheepdog/cluster/state"
 	"github.com/sheepdog-go/sheepdog/nbd"
 	"github.com/sheepdog-go/sheepdog/vdi"
 )
@@ -47,13 +48,13 @@ type Receipt struct {
 
 // Loan is a connection that the node serves. End it.
 type Loan struct {
-	k        *Keeper
-	key      key
-	guest    Guest
-	ticket   Ticket
-	c        *claim // nil: there is none yet
-	opened   bool
-	identity uint64 // of the VDI, once it is opened
+	k      *Keeper
+	key    key
+	guest  Guest
+	ticket Ticket
+	c      *claim // nil: there is none yet
+	opened bool
+	ref    state.Ref // of the VDI, once it is opened
 }
 
 var errFenced = errors.New("a guest has lost the VDI")
@@ -163,7 +164,7 @@ func (l *Loan) Opened(r Receipt) error {
 	if err != nil {
 		return err
 	}
-	if l.opened, l.identity = true, c.Identity; l.c == nil {
+	if l.opened, l.ref = true, c.ref(); l.c == nil {
 		l.c = c
 		c.lent++
 		k.reserve(c)
@@ -182,7 +183,7 @@ func (l *Loan) Opened(r Receipt) error {
 // Changes records that a change of the guest begins, or is held up by another writer.
 func (l *Loan) Changes(begins bool) {
 	if l.opened {
-		l.k.noteChange(l.identity, l.c, begins)
+		l.k.noteChange(l.ref, l.c, begins)
 	}
 }
 

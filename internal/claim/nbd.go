@@ -102,7 +102,7 @@ func (k *Keeper) Open(ctx context.Context, export string) (nbd.Device, nbd.Expor
 	}
 	if !info.ReadOnly {
 		k.mu.Lock()
-		k.writerBefore(tool, func(c *claim) bool { return c.Identity == disk.Identity() })
+		k.writerBefore(tool, func(c *claim) bool { return k.isOn(c, disk.Ref()) })
 		k.mu.Unlock()
 	}
 	d.watch(inner, disk)
@@ -146,7 +146,7 @@ func (k *Keeper) join(id key) (*claim, nbd.ExportInfo, error) {
 	}
 	if k.cfg.Target == "" && c.here > 0 && c.hold != nil && c.hold.Err() == nil {
 		// A reconnect could not be told from a second disk that has taken the first one's name.
-		if v, err := k.cluster.Maps.Map().Lookup(vdi.SplitName(id.export)); err == nil && v.Identity() != c.Identity {
+		if v, err := k.cluster.Maps.Map().Lookup(vdi.SplitName(id.export)); err == nil && !k.isOn(c, v.Ref()) {
 			return nil, c.Info, fmt.Errorf("%s still uses the VDI that was called %s: %w", c.Guest.Label, id.export, syscall.EBUSY)
 		}
 	}

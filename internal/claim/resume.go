@@ -243,12 +243,12 @@ func (k *Keeper) openNew(ctx context.Context, cl *Cluster, g Guest, name, snap s
 	if v := cl.Maps.Map().Working(name); v != nil && snap == "" {
 		k.mu.Lock()
 		for _, c := range k.claims { // a former target would take the new session for its own
-			if c.Identity == v.Identity() && c.heir() && c.hold != nil && c.ctx.Err() == nil && c.LostIn(cl.Maps.Map()) {
+			if k.isOn(c, v.Ref()) && c.heir() && c.hold != nil && c.ctx.Err() == nil && c.LostIn(cl.Maps.Map()) {
 				k.dropHold(c)
 			}
 		}
 		err := k.await(ctx, func() bool {
-			return k.find(func(c *claim) bool { return c.Identity == v.Identity() && c.pending() }) == nil
+			return k.find(func(c *claim) bool { return k.isOn(c, v.Ref()) && c.pending() }) == nil
 		})
 		k.mu.Unlock()
 		if err != nil {

@@ -8,7 +8,6 @@ import (
 
 	"github.com/sheepdog-go/sheepdog/cluster/client"
 	"github.com/sheepdog-go/sheepdog/cluster/state"
-	"github.com/sheepdog-go/sheepdog/vdi"
 )
 
 // Terms say what a claim is on: one VDI, in one generation.
@@ -26,6 +25,8 @@ type Terms struct {
 	Handover uint64 `json:"handover,omitempty"` // of such a target: state.Handover.Began
 	// Clients are the last cluster clients that were asked to open the VDI for the guest.
 	Clients []string `json:"clients"`
+	// Trace is missing from the records of releases before 0.10.
+	Trace state.Trace `json:"trace,omitzero"`
 
 	ticket string // Config.Ticket
 }
@@ -37,7 +38,7 @@ const clientsMax = 4
 func termsOf(c *client.Client, d *client.Disk) Terms {
 	gen, m := d.Generation(), c.Map()
 	t := Terms{Cluster: m.Cluster, Index: m.Index, Name: d.Name(), Identity: d.Identity(), ReadOnly: d.ReadOnly(), Gen: gen,
-		Clients: []string{c.ID()}}
+		Clients: []string{c.ID()}, Trace: d.Ref().Trace}
 	if v := t.Find(m); v != nil {
 		if t.Disk, t.Shared = v.Disk, v.Shared; t.heir() && v.Handover != nil {
 			t.Handover = v.Handover.Began
@@ -63,19 +64,9 @@ func (t Terms) through(client string) Terms {
 }
 
 // Find returns the VDI, whatever its name is by now, or nil if it is gone.
-func (t Terms) Find(m *state.Map) *state.VDI {
-	name, snap := vdi.SplitName(t.Name)
-	if snap == "" {
-		return m.Disk(name, t.Identity)
-	}
-	if v, err := m.Lookup(name, snap); err == nil && v.Identity() == t.Identity {
-		return v
-	}
-	if i := slices.IndexFunc(m.VDIs, func(v *state.VDI) bool { return v.State == state.Frozen && v.Identity() == t.Identity }); i >= 0 {
-		return m.VDIs[i]
-	}
-	return nil
-}
+func (t Terms) Find(m *state.Map) *state.VDI { return m.Find(t.ref()) }
+
+func (t Terms) ref() state.Ref { return state.Ref{Name: t.Name, Identity: t.Identity, Trace: t.Trace} }
 
 // loss says why a guest can never have its VDI again.
 type loss string
@@ -127,6 +118,9 @@ func (t Terms) follow(m *state.Map) (Terms, error) {
 	}
 	if gen != t.Gen || v.Address() != t.Name {
 		t.Cluster, t.Index, t.Gen, t.Name = m.Cluster, m.Index, gen, v.Address()
+	}
+	if t.Trace.Vid == 0 || t.Trace.MirrorID != v.MirrorID { // not for each snapshot: the record is saved
+		t.Trace = v.Trace()
 	}
 	return t, nil
 }

@@ -4,6 +4,8 @@ import (
 	"fmt"
 	"syscall"
 	"time"
+
+	"github.com/sheepdog-go/sheepdog/cluster/state"
 )
 
 // The clients of one server share its session, and a vdi.Backend lets one of them write. It forgets
@@ -14,7 +16,7 @@ var errOvertaken = fmt.Errorf("this guest was refused write access, and another 
 
 // noteChange records that a client's change begins, or is held up by another writer. c is nil for a
 // client without a claim.
-func (k *Keeper) noteChange(identity uint64, c *claim, begins bool) {
+func (k *Keeper) noteChange(ref state.Ref, c *claim, begins bool) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	if c != nil && c.Plugging != "" { // its disk is writable
@@ -28,11 +30,19 @@ func (k *Keeper) noteChange(identity uint64, c *claim, begins bool) {
 			k.makeWriter(o)
 		case o == c:
 			o.Refused = true
-		case begins && o.Identity == identity:
+		case begins && k.isOn(o, ref):
 			o.Overtaken = o.Refused
 		}
 		k.save(o)
 	}
+}
+
+// isOn says whether a claim is on a VDI. mu is held.
+func (k *Keeper) isOn(c *claim, ref state.Ref) bool {
+	if c.Identity != ref.Identity || k.cluster == nil {
+		return c.Identity == ref.Identity
+	}
+	return k.cluster.Maps.Map().Same(c.ref(), ref)
 }
 
 // overtaken is for a guest that was refused on an earlier connection, which the Backend has
@@ -76,7 +86,7 @@ func (c *claim) mayWrite() bool {
 
 // writes says that of all guests of its VDI, this one became the writer first. mu is held.
 func (k *Keeper) writes(c *claim) bool {
-	wrote := func(o *claim) bool { return o.Identity == c.Identity && o.mayWrite() && !o.Wrote.IsZero() }
+	wrote := func(o *claim) bool { return k.isOn(o, c.ref()) && o.mayWrite() && !o.Wrote.IsZero() }
 	return wrote(c) && k.find(func(o *claim) bool { return wrote(o) && o.Wrote.Before(c.Wrote) }) == nil
 }
 
@@ -84,7 +94,7 @@ func (k *Keeper) writes(c *claim) bool {
 func (k *Keeper) reserve(c *claim) {
 	switch wanted := k.claims[c.key] == c && c.lent == 0 && k.writes(c); {
 	case c.seat == nil && wanted && k.cluster != nil:
-		c.seat = k.cluster.Backend.Reserve(c.Identity, c.client())
+		c.seat = k.cluster.Backend.ReserveRef(c.ref(), c.client())
 		c.seat.Hold() // or a client without a claim writes, and this one has to wait for it
 	case c.seat != nil && !wanted:
 		c.seat.End()

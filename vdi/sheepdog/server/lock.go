@@ -66,7 +66,12 @@ const (
 var errFenced = fmt.Errorf("%w: the VDI was unlocked, or another client has opened it", sheepdog.NotLocked)
 
 // working is the lock's disk in a map, or nil.
-func (l *lock) working(m *state.Map) *state.VDI { return m.Disk(l.Name, l.Disk) }
+func (l *lock) working(m *state.Map) *state.VDI { return m.Find(l.ref()) }
+
+func (r *record) ref() state.Ref { return state.Ref{Name: r.Name, Identity: r.Disk, Trace: r.Trace} }
+
+// isOn says whether the lock is on a disk.
+func (l *lock) isOn(ref state.Ref) bool { return l.all.s.c.Map().Same(l.ref(), ref) }
 
 // holds says whether the lock is awake and was not fenced. A session that has only lapsed is opened
 // again by the cluster client. locks.mu is held.

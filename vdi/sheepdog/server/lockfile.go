@@ -9,6 +9,7 @@ import (
 	"io/fs"
 
 	"github.com/sheepdog-go/sheepdog/cluster/metafile"
+	"github.com/sheepdog-go/sheepdog/cluster/state"
 	"github.com/sheepdog-go/sheepdog/internal/durable"
 	"github.com/sheepdog-go/sheepdog/objstore/vfs"
 	"github.com/sheepdog-go/sheepdog/vdi"
@@ -35,6 +36,8 @@ type record struct {
 	Shared bool   `json:"shared"` // the disk takes several writers
 	// Follows says that the client's index has no holes, and that its vids mean the working disk.
 	Follows bool `json:"follows"`
+	// Trace is missing from the files of releases before 0.10.
+	Trace state.Trace `json:"trace,omitzero"`
 
 	// These are guarded by locks.mu.
 	Count   int      `json:"count"`   // OpLocks that were not released

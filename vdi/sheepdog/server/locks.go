@@ -43,7 +43,7 @@ type locks struct {
 func (ls *locks) newLock(r record) *lock {
 	l := &lock{record: r, all: ls, gate: semaphore.NewWeighted(wholeGate)}
 	if !r.Shared {
-		l.seat = ls.backend.Reserve(r.Disk, fmt.Sprintf("%s (Sheepdog protocol, lock %d)", r.Owner, ls.made.Add(1)))
+		l.seat = ls.backend.ReserveRef(r.ref(), fmt.Sprintf("%s (Sheepdog protocol, lock %d)", r.Owner, ls.made.Add(1)))
 	}
 	return l
 }
@@ -81,7 +81,7 @@ func (ls *locks) byVid(c *conn, vid uint32) *lock {
 }
 
 func (ls *locks) byDisk(c *conn, v *state.VDI) *lock {
-	return ls.of(c, func(l *lock) bool { return l.Disk == v.Disk })
+	return ls.of(c, func(l *lock) bool { return l.isOn(v.Ref()) })
 }
 
 func (ls *locks) byName(c *conn, name string) *lock {
@@ -121,8 +121,8 @@ func (ls *locks) take(c *conn, v *state.VDI, name string, shared bool) error {
 	if err := ls.freeVid(c, v); err != nil {
 		return err
 	}
-	r := record{Owner: c.who(), Name: name, Disk: v.Disk, Vids: []uint32{v.Vid}, Shared: v.Shared, Follows: shared || v.Shared, Count: 1}
-	if l := ls.of(c, func(l *lock) bool { return l.Disk == v.Disk && l.Follows && r.Follows && l.holds() }); l != nil {
+	r := record{Owner: c.who(), Name: name, Disk: v.Disk, Trace: v.Trace(), Vids: []uint32{v.Vid}, Shared: v.Shared, Follows: shared || v.Shared, Count: 1}
+	if l := ls.of(c, func(l *lock) bool { return l.isOn(v.Ref()) && l.Follows && r.Follows && l.holds() }); l != nil {
 		ls.change(func() { l.Count++ })
 		ls.attach(c, l, false)
 		return ls.catchUp(c, v)
@@ -140,7 +140,7 @@ func (ls *locks) take(c *conn, v *state.VDI, name string, shared bool) error {
 
 // add tries once to make a lock. It ends the oldest sleeping ones if there are too many.
 func (ls *locks) add(c *conn, r record) error {
-	v := ls.s.c.Map().Disk(r.Name, r.Disk)
+	v := ls.s.c.Map().Find(r.ref())
 	if v == nil {
 		return errDeleted
 	}
@@ -182,7 +182,7 @@ func (ls *locks) overtake(l *lock) error {
 	}
 	err := l.seat.Take()
 	for err == nil {
-		old := ls.find(func(o *lock) bool { return o != l && o.Disk == l.Disk && o.disk == nil })
+		old := ls.find(func(o *lock) bool { return o != l && o.isOn(l.ref()) && o.disk == nil })
 		if old == nil {
 			break
 		}
@@ -309,7 +309,7 @@ func (ls *locks) replace(c *conn, v *state.VDI, f func() error) error {
 	}
 	l := ls.of(c, func(l *lock) bool {
 		surely := l.Owner.Process != 0 && l.Owner == c.who()
-		return l.Disk == v.Disk && (surely || l.goingBack.Load())
+		return l.isOn(v.Ref()) && (surely || l.goingBack.Load())
 	})
 	if l == nil {
 		return unused()

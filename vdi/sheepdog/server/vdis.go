@@ -178,7 +178,7 @@ func (c *conn) snapshot(v *state.VDI, n sheepdog.Inode) (*state.VDI, error) {
 	if n.VMState > 0 && frozen.Gen != v.Gen {
 		return nil, errVMStateSplit
 	}
-	next := c.c.Map().Disk(v.Name, v.Disk)
+	next := c.c.Map().Find(v.Ref())
 	if next == nil {
 		return nil, errDeleted
 	}

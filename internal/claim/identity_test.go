@@ -1,0 +1,58 @@
+package claim_test
+
+import (
+	"fmt"
+	"testing"
+	"time"
+
+	"github.com/sheepdog-go/sheepdog/cluster/state"
+	"github.com/sheepdog-go/sheepdog/tests/world"
+)
+
+// twins runs f with a VDI "other" that shares the identity of "vm". The hosts serve "vm".
+func twins(t *testing.T, f func(r rig)) {
+	for _, direct := range []bool{false, true} {
+		t.Run(fmt.Sprint("direct=", direct), func(t *testing.T) {
+			run(t, world.Options{Nodes: 1, Groups: 4}, direct, func(t *testing.T, r rig) {
+				r.Propose(&state.Command{CloneVDI: &state.CloneVDI{Name: "vm", Snap: "old", New: "other"}})
+				r.ShareIdentity("vm", "other")
+				f(r)
+			})
+		})
+	}
+}
+
+func TestG2ClaimDoesNotPassToAVDIWithItsIdentity(t *testing.T) {
+	twins(t, func(r rig) {
+		g := r.a.mustBoot()
+		g.works(0, 'A')
+		r.a.current().stop()
+		r.unlocked()
+		for r.Map().Working("other").SessGen < r.vm().SessGen {
+			r.Machine(0).Disk("other").Close()
+			r.Pass(time.Second)
+		}
+		r.rollback()
+		r.a.start().connect()
+		g.fails()
+	})
+}
+
+// A node's own NBD server has claims on any number of VDIs.
+func TestG5GuestsOfVDIsWithOneIdentity(t *testing.T) {
+	run(t, world.Options{Nodes: 1, Groups: 4}, false, func(t *testing.T, r rig) {
+		r.Create("other", 4<<20)
+		r.ShareIdentity("vm", "other")
+		h := hostOf(r.World, "c", "", false)
+		h.start().connect()
+		defer h.current().kill()
+		boot := func(name string) *guest {
+			h.vdi = name
+			return h.mustBoot()
+		}
+		first, second := boot("vm"), boot("other")
+		boot("other").isRefused()
+		second.works(0, 'B')
+		first.works(0, 'A')
+	})
+}
