@@ -33,7 +33,8 @@ func (v *View) findPeers() {
 			v.observe(f)
 		} else if p.Taken != nil {
 			find(NodeUnusable, fmt.Sprintf("node %s is out of service, and node %s uses its address (%s)", name, v.Map.NodeName(*p.Taken), p.Addr),
-				"give each its own address, or mount the first directory of node "+name+" if both are one machine")
+				fmt.Sprintf("give each its own address, or mount the first directory of node %s if both are one machine; "+
+					"if that directory is lost, `sheep node rm %d` gives up its copies", name, p.ID))
 		}
 		r := p.Report
 		if r == nil {
