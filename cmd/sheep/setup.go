@@ -113,11 +113,13 @@ func (s *shell) setup(c *cli.Context) error {
 	plan, err := setup.NewPlan(c.Context, r)
 	switch {
 	case err != nil:
-		return &coded{exitFailed, fmt.Sprintf("Nothing was changed, because %v", err)}
+		return &coded{exitFailed, fmt.Sprintf("Nothing was changed: %v", err)}
 	case c.Bool("json"):
 		return output.Value(s.out, plan)
 	case r.Witness && r.Join == nil && plan.Cluster == "" && !c.Bool("dry-run"):
 		return usagef("sheep setup: a witness needs --join: first set up a machine with a drive")
+	case !systemdRuns() && !c.Bool("dry-run"):
+		return &coded{exitFailed, "Nothing was changed: systemd does not run here. Without it, start a node with `sheep daemon`"}
 	}
 	if err := plan.Print(s.stdout); err != nil || c.Bool("dry-run") {
 		return err
@@ -147,6 +149,12 @@ func (s *shell) setup(c *cli.Context) error {
 	}
 	s.printNextHosts(r, result)
 	return nil
+}
+
+// systemdRuns is false in a container or chroot that merely has systemctl. See sd_booted(3).
+func systemdRuns() bool {
+	_, err := os.Stat("/run/systemd/system")
+	return err == nil
 }
 
 func (s *shell) printNextHosts(r setup.Request, result setup.Result) {
