@@ -225,7 +225,7 @@ func (s *shell) showDeletion(a archive.Archive, d *archive.ClusterDeletion) {
 		for _, p := range older {
 			names = append(names, p.Head.Disk)
 		}
-		s.printf("This takes the newest backups of %s. For %s, the other clusters have only data up to %s.\n",
+		s.printf("This deletes the newest backups of %s. For %s, the other clusters have only data up to %s.\n",
 			someNames(names), names[0], older[0].Head.Taken.UTC().Format(archive.Stamp))
 	}
 }
