@@ -191,7 +191,7 @@ func (w *sim) build() bool {
 		if w.has[zones] {
 			zone = fmt.Sprint("z", i%3)
 		}
-		if i >= max(3, w.code.Shards()) && r.IntN(5) == 0 {
+		if i >= max(3, copies, w.code.Shards()) && r.IntN(5) == 0 {
 			vnodes = []int{0, 32, 128}[r.IntN(3)]
 		}
 		w.addMachine(zone, vnodes)
