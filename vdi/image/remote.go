@@ -41,8 +41,8 @@ var errServerEnded = errors.New("the NBD server has ended after the first connec
 	"start qemu-nbd or sheep-nbd again with -t")
 
 // openExport measures the disk of an NBD server, and refuses one that is the file of an image.
-func (im *Image) openExport(ctx context.Context) (err error) {
-	ctx, cancel := context.WithTimeoutCause(ctx, nbdGreetingMax, errNoAnswer)
+func (im *Image) openExport(caller context.Context) (err error) {
+	ctx, cancel := context.WithTimeoutCause(caller, nbdGreetingMax, errNoAnswer)
 	defer cancel()
 	if im.Size, err = Size(ctx, Raw, im.path); err != nil || im.Size < sector {
 		return err
@@ -64,8 +64,8 @@ func (im *Image) openExport(ctx context.Context) (err error) {
 		k = byContent(head[:HeadBytes])
 		im.warn(Shortfall(head, im.Size))
 	}
-	if im.o.Format == Raw {
-		return context.Cause(ctx)
+	if im.o.Format == Raw { // the sector was read only for the warning, and a failing drive is slow
+		return context.Cause(caller)
 	}
 	if k == nil && c.size >= sector && c.readAt(ctx, tail, c.size-sector) == nil && footerOf(tail, c.size-sector) {
 		k = byName(".vhd")
