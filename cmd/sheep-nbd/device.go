@@ -248,6 +248,7 @@ type deviceBackend struct {
 
 func attachAndServe(ctx context.Context, k nbdkernel.Kernel, o *options, log *slog.Logger, b deviceBackend) (err error) {
 	var a *nbdkernel.Attachment
+	var removePid func()
 	defer func() {
 		if b.close != nil {
 			err = errors.Join(err, b.close())
@@ -257,6 +258,9 @@ func attachAndServe(ctx context.Context, k nbdkernel.Kernel, o *options, log *sl
 		}
 		if err != nil {
 			a.Fail(err)
+		}
+		if removePid != nil { // a script may start the next server as soon as the file is gone
+			removePid()
 		}
 		a.Release() // last of all: sheep-nbd -d waits for this
 	}()
@@ -283,11 +287,9 @@ func attachAndServe(ctx context.Context, k nbdkernel.Kernel, o *options, log *sl
 			b.detached()
 		}
 	}()
-	removePid, err := writePid(o.pidFile)
-	if err != nil {
+	if removePid, err = writePid(o.pidFile); err != nil {
 		return errors.Join(err, a.Leave())
 	}
-	defer removePid()
 	return runDevice(ctx, a, o, b.sizes(a.Size()), log)
 }
 

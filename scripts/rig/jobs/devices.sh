@@ -228,6 +228,16 @@ restarted() {
   attach; echo again >/mnt/file; umount /mnt; detach
 }
 
+# The next server can start once the pid file is gone, even if the VDI is slow to close.
+stopped_without_the_cluster() {
+  attach --pid-file /tmp/pid; mount -t ext4 -o ro /dev/nbd0p1 /mnt; udevadm settle
+  ip route del default; kill "$(cat /tmp/pid)"
+  eventually [ ! -e /tmp/pid ]; said=$(sheep-nbd -l)
+  ip route add default via 10.0.2.2
+  echo "$said" | grep 'waits for sheep-nbd'
+  attach; umount /mnt; detach
+}
+
 # sheep-nbd starts itself again to become a flusher. The token is well formed, but of no cluster.
 piped_token() {
   printf sheepuser1.%064d.%064d.host 1 1 | refused sheep-nbd: sheep-nbd -c /dev/nbd0 --token-file /dev/fd/0 --connect-timeout 1s none >/tmp/said
