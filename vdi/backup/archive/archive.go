@@ -22,9 +22,9 @@ type Source interface {
 // Archive is a target whose backups can be read without a cluster: a Dir or a Bucket.
 type Archive interface {
 	Source
-	// Check reads all backups of a folder and returns the damage that it finds. It calls each
-	// before it reads a backup.
-	Check(ctx context.Context, key string, each func(*Point)) (broken []error, err error)
+	// Check reads a part of a folder's data. It returns the damage that it finds, and that which is
+	// recorded for other parts. It calls each before it reads a backup.
+	Check(ctx context.Context, key string, part Part, each func(*Point)) (broken []error, err error)
 	// Layers gives random access to what Stream would write, oldest layer first. The caller must
 	// call release when it has finished reading.
 	Layers(ctx context.Context, f *Folder, p *Point) (layers []backup.Layer, release func(), err error)

@@ -120,7 +120,7 @@ func (b *bench) holds(when string) {
 	}
 	to := &backup.Target{Client: b.w.Machine(0).Gateway(), Propose: b.propose, Report: silent}
 	for _, p := range b.points() {
-		h, err := d.Restore(b.w.Ctx, to, "alpha", p.Head.Taken, "copy")
+		h, err := archive.Restore(b.w.Ctx, d, to, "alpha", p.Head.Taken, "copy")
 		if err != nil || h.Origin != p.Head.Origin {
 			b.Fatalf("%s: restore %s: %v", when, p.File, err)
 		}
@@ -218,7 +218,7 @@ func TestBrokenOffRunsGoOn(t *testing.T) {
 			b.Fatal(err)
 		}
 		to := &backup.Target{Client: b.w.Machine(0).Gateway(), Propose: b.propose, Report: silent}
-		if _, err := d.Restore(b.w.Ctx, to, "alpha", time.Now(), "copy"); err != nil {
+		if _, err := archive.Restore(b.w.Ctx, d, to, "alpha", time.Now(), "copy"); err != nil {
 			b.Fatal(err)
 		}
 		b.w.Machine(0).Disk("copy").Holds(b.disk, 0, "after all of them")
@@ -268,7 +268,7 @@ func TestWhatTheNextBackupBuildsOn(t *testing.T) {
 		to := &backup.Target{Client: b.w.Machine(0).Gateway(), Propose: b.propose, Report: silent}
 		b.w.Propose(&state.Command{DeleteVDI: &state.DeleteVDI{Name: "alpha", Snapshots: m.Index}})
 		d, _ := archive.Read(b.dir)
-		if _, err := d.Restore(b.w.Ctx, to, "alpha", time.Now(), "alpha"); err != nil {
+		if _, err := archive.Restore(b.w.Ctx, d, to, "alpha", time.Now(), "alpha"); err != nil {
 			b.Fatal(err)
 		}
 		b.change(4)
@@ -297,7 +297,7 @@ func TestDamagedFile(t *testing.T) {
 		os.WriteFile(file, bad, 0o600)
 		d := b.open()
 		defer d.Close()
-		if broken, err := d.Check(b.w.Ctx, "alpha", func(*archive.Point) {}); err != nil || len(broken) != 1 || !strings.Contains(fmt.Sprint(broken), file) {
+		if broken, err := d.Check(b.w.Ctx, "alpha", archive.Part{}, func(*archive.Point) {}); err != nil || len(broken) != 1 || !strings.Contains(fmt.Sprint(broken), file) {
 			b.Errorf("check: %v, %v", broken, err)
 		}
 		if n, err := d.Thin(b.w.Ctx, "alpha", points, []bool{true, false, true}); !errors.Is(err, backup.ErrDamaged) || n != 3 {

@@ -244,11 +244,7 @@ func (a *Bucket) reading(ctx context.Context, p *Point, read func(*bucket.Point)
 }
 
 // Check downloads each pack that the folder's backups need once.
-func (a *Bucket) Check(ctx context.Context, key string, each func(*Point)) (broken []error, err error) {
-	return a.check(ctx, key, Part{}, each)
-}
-
-func (a *Bucket) check(ctx context.Context, key string, part Part, each func(*Point)) (broken []error, err error) {
+func (a *Bucket) Check(ctx context.Context, key string, part Part, each func(*Point)) (broken []error, err error) {
 	f := a.folder(key)
 	for _, p := range f.heads {
 		each(p)

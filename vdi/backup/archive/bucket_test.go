@@ -84,7 +84,7 @@ func (s *bucketSite) broken() (all []error) {
 	a := s.archive()
 	folders, _ := a.Folders()
 	for _, f := range folders {
-		broken, err := a.Check(s.w.Ctx, f.Key, func(*archive.Point) {})
+		broken, err := a.Check(s.w.Ctx, f.Key, archive.Part{}, func(*archive.Point) {})
 		if all = append(all, broken...); err != nil {
 			s.Fatal(err)
 		}

@@ -27,7 +27,7 @@ func (c Checker) Check(ctx context.Context, a Archive, folders []*Folder) (found
 		return found, err
 	}
 	for _, f := range WithParents(all, folders) {
-		broken, err := CheckPart(ctx, a, f.Key, c.Part, func(p *Point) {
+		broken, err := a.Check(ctx, f.Key, c.Part, func(p *Point) {
 			if found.Bytes += p.Bytes; !f.IsParent() {
 				found.Backups++
 			}

@@ -168,7 +168,7 @@ func TestRecordedDamageIsNotFinal(t *testing.T) {
 		if refused, err := s.restoreFrom(s.open(), newest), s.restoreFrom(trying(), newest); refused == nil || err != nil {
 			s.Errorf("after the repair: %v, and when asked to try: %v", refused, err)
 		}
-		if broken, err := s.open().Check(s.w.Ctx, "vm", func(*archive.Point) {}); len(broken) > 0 || err != nil {
+		if broken, err := s.open().Check(s.w.Ctx, "vm", archive.Part{}, func(*archive.Point) {}); len(broken) > 0 || err != nil {
 			s.Errorf("check: %v, %v", broken, err)
 		}
 		if s.run().Full || len(s.objects("damaged/")) > 0 {
@@ -184,7 +184,7 @@ func TestDamageFoundWhileRunsContinue(t *testing.T) {
 		checking := s.open()
 		s.run()
 		s.run()
-		if broken, err := checking.Check(s.w.Ctx, "vm", func(*archive.Point) {}); len(broken) == 0 || err != nil {
+		if broken, err := checking.Check(s.w.Ctx, "vm", archive.Part{}, func(*archive.Point) {}); len(broken) == 0 || err != nil {
 			s.Fatal(broken, err)
 		}
 		if !s.run().Full {

@@ -104,7 +104,7 @@ func TestLayoutOfOldArchives(t *testing.T) {
 		t.Fatal(err)
 	}
 	read := 0
-	if broken, err := archive.NewBucket(b).Check(t.Context(), "vm", func(*archive.Point) { read++ }); err != nil || len(broken) > 0 || read != 2 {
+	if broken, err := archive.NewBucket(b).Check(t.Context(), "vm", archive.Part{}, func(*archive.Point) { read++ }); err != nil || len(broken) > 0 || read != 2 {
 		t.Errorf("the download of a bucket: %d backups, %v, %v", read, broken, err)
 	}
 }

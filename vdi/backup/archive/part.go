@@ -1,7 +1,6 @@
 package archive
 
 import (
-	"context"
 	"crypto/sha256"
 	"encoding/binary"
 	"fmt"
@@ -31,16 +30,4 @@ func (p Part) has(name string) bool {
 	}
 	sum := sha256.Sum256([]byte(name))
 	return binary.LittleEndian.Uint32(sum[:])%p.Of+1 == p.Number
-}
-
-// CheckPart is Archive.Check for a part of the data. It also reports the damage that is recorded
-// for other parts. An Archive of another package is checked in full.
-func CheckPart(ctx context.Context, a Archive, key string, part Part, each func(*Point)) (broken []error, err error) {
-	switch a := a.(type) {
-	case *Dir:
-		return a.check(ctx, key, part, each)
-	case *Bucket:
-		return a.check(ctx, key, part, each)
-	}
-	return a.Check(ctx, key, each)
 }

@@ -24,7 +24,7 @@ func FuzzParsePart(f *testing.F) {
 }
 
 func (s *site) checkPart(a archive.Archive, number, of uint32) (read int, damaged bool) {
-	broken, err := archive.CheckPart(s.w.Ctx, a, "vm", archive.Part{Number: number, Of: of}, func(*archive.Point) { read++ })
+	broken, err := a.Check(s.w.Ctx, "vm", archive.Part{Number: number, Of: of}, func(*archive.Point) { read++ })
 	if err != nil {
 		s.Fatal(err)
 	}
@@ -110,6 +110,6 @@ func TestBandwidthOfADirectory(t *testing.T) {
 		takes("writing, with reading back beside it", 63*time.Second, func() error { _, err := s.newRun(d).Disk(ctx, "vm"); return err })
 		f := s.folders("vm")[0]
 		takes("a stream", 63*time.Second, func() error { return d.Stream(ctx, io.Discard, f, f.Points[0]) })
-		takes("a check", 63*time.Second, func() error { _, err := d.Check(ctx, "vm", func(*archive.Point) {}); return err })
+		takes("a check", 63*time.Second, func() error { _, err := d.Check(ctx, "vm", archive.Part{}, func(*archive.Point) {}); return err })
 	})
 }

@@ -139,7 +139,7 @@ func (p place) check() error {
 	a := p.reader().(archive.Archive)
 	folders, err := a.Folders()
 	for _, f := range folders {
-		broken, failed := a.Check(p.w.Ctx, f.Key, func(*archive.Point) { p.step("Check", "") })
+		broken, failed := a.Check(p.w.Ctx, f.Key, archive.Part{}, func(*archive.Point) { p.step("Check", "") })
 		err = errors.Join(err, failed, errors.Join(broken...), errors.Join(f.Broken()...))
 	}
 	broken, failed := archive.CheckCatalogs(p.w.Ctx, a, folders)
@@ -209,9 +209,9 @@ func (s stepped) Layers(ctx context.Context, f *archive.Folder, p *archive.Point
 	return s.files.Layers(ctx, f, p)
 }
 
-func (s stepped) Check(ctx context.Context, key string, each func(*archive.Point)) ([]error, error) {
+func (s stepped) Check(ctx context.Context, key string, part archive.Part, each func(*archive.Point)) ([]error, error) {
 	s.before("Check", key)
-	return s.files.Check(ctx, key, each)
+	return s.files.Check(ctx, key, part, each)
 }
 
 func (s stepped) Thin(ctx context.Context, key string, points []*archive.Point, keep []bool) (int, error) {

@@ -79,11 +79,6 @@ func warnOfRedundancy(to *backup.Target, h *backup.Head, name string) {
 	}
 }
 
-// Restore is the function Restore for a directory.
-func (d *Dir) Restore(ctx context.Context, to *backup.Target, disk string, at time.Time, name string) (*backup.Head, error) {
-	return Restore(ctx, d, to, disk, at, name)
-}
-
 // candidate is a backup that a restore may mean, whether or not it can be restored.
 type candidate struct {
 	folder *Folder

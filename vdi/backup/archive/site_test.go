@@ -170,7 +170,7 @@ var newest = time.Unix(1<<40, 0)
 func (s *site) tryRestore(disk string, at time.Time, name string) error {
 	d, err := archive.Read(s.dir)
 	if err == nil {
-		_, err = d.Restore(s.w.Ctx, s.target(), disk, at, name)
+		_, err = archive.Restore(s.w.Ctx, d, s.target(), disk, at, name)
 	}
 	return err
 }

@@ -154,13 +154,9 @@ func (f *Folder) needed(p *Point) []*Point {
 	return list
 }
 
-// Check reads all backups of a disk, and says what is wrong with them. f is told of each file that
-// is looked at.
-func (d *Dir) Check(ctx context.Context, disk string, f func(*Point)) (broken []error, err error) {
-	return d.check(ctx, disk, Part{}, f)
-}
-
-func (d *Dir) check(ctx context.Context, disk string, part Part, f func(*Point)) (broken []error, err error) {
+// Check reads a part of a disk's backups, and says what is wrong with them. f is told of each file
+// that is looked at.
+func (d *Dir) Check(ctx context.Context, disk string, part Part, f func(*Point)) (broken []error, err error) {
 	folder, err := d.read(disk)
 	for _, p := range folder.heads {
 		if !part.has(p.Head.Origin) {
