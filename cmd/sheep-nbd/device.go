@@ -102,8 +102,9 @@ func aboutDevices(c *cli.Context, out io.Writer) (done bool, err error) {
 		return true, usageError{errors.New("--json requires -l")}
 	case c.Bool("force"):
 		return true, usageError{errors.New("-f requires -d DEVICE")}
-	case c.IsSet("connect") && nbdkernel.Loaded():
-		becomeFlusher()
+	case c.IsSet("connect"):
+		// Newer kernels load the module when it is looked up. serveDevice reports a failure.
+		_ = withKernel(func(nbdkernel.Kernel) error { becomeFlusher(); return nil })
 	}
 	return false, nil
 }

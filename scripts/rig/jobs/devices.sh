@@ -251,6 +251,15 @@ flusher() {
   detach
 }
 
+# Newer kernels load the module when a program looks it up. This one gets a helper that does so.
+flusher_without_the_module() {
+  printf '#!/bin/sh\nPATH=%s modprobe nbd nbds_max=4\n' "$PATH" >/tmp/load; chmod +x /tmp/load
+  udevadm settle; eventually rmmod nbd
+  helper=$(cat /proc/sys/kernel/modprobe); echo /tmp/load >/proc/sys/kernel/modprobe
+  trap 'echo "$helper" >/proc/sys/kernel/modprobe' EXIT
+  flusher
+}
+
 without_the_right_to_flush() {
   /bin/setpriv --bounding-set -sys_resource /sheep-nbd -c /dev/nbd0 --fork vm 2>/tmp/said
   detach; grep CAP_SYS_RESOURCE /tmp/said
