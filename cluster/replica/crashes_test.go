@@ -202,3 +202,28 @@ func TestR39FetchDoesNotEndTheResume(t *testing.T) {
 		r.wantFlushedBlocks()
 	})
 }
+
+// The only whole copy dies while it makes the other member equal. It returns, and dies again before
+// it has answered. The map still shows it in service, but the member with half of an object must
+// not take it out of the set.
+func TestR39HalfOfAnObjectWaitsForASilentMember(t *testing.T) {
+	withLayers(t, world.Options{Copies: 2}, func(t *testing.T, r layered) {
+		whole, half := r.primary, r.others[0]
+		if r.stopAt(partIsLaid, whole, whole, half) == nil {
+			t.Fatal("no takeover has copied anything")
+		}
+		r.Kill(world.Kill, whole)
+		r.Pass(6 * time.Second)
+		r.when(lose(wire.KindActivate))
+		r.start(whole)
+		r.Until(time.Minute, "it is a member again", func() bool { return slices.Contains(r.group().InSync, whole.Node().Self()) })
+		r.Pass(100 * time.Millisecond)
+		r.Kill(world.Kill, whole)
+		r.when(nil)
+		r.Pass(10 * time.Second)
+		if g := r.group(); g.RecoveredAt == g.Resumes {
+			t.Errorf("the resume has ended with the set %v", g.InSync)
+		}
+		r.wantFlushedBlocks()
+	})
+}

@@ -29,6 +29,12 @@ func resumesWithoutSome(m *state.Map, sg *state.Group) bool {
 	return isResuming(m, sg) && slices.ContainsFunc(sg.InSync, absent)
 }
 
+// needsSilent reports whether a resume has not ended, we have lost objects, and a member does not
+// answer. If that member has just crashed, the map still shows it in service. mu is held.
+func (l *leading) needsSilent(m *state.Map) bool {
+	return isResuming(m, l.agree) && l.silentMember(m) != state.NoNode && l.local.data != nil && l.local.data.Damaged()
+}
+
 // resumesWithoutDrive reports whether a resume has not ended, and a member in service lacks a drive
 // that may return. The map does not show that. mu is held.
 func (l *leading) resumesWithoutDrive() bool {

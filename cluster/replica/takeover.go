@@ -211,7 +211,7 @@ func (t *takingOver) situation(l *leading) *takeover.Situation {
 		MayShrink:    len(l.agree.InSync) > max(l.minCopies(), 1),
 		Forced:       l.forced(),
 		ReportedLost: l.agree.Lost(),
-		LacksMember:  !t.equal && resumesWithoutSome(agreed, l.agree),
+		LacksMember:  !t.equal && (resumesWithoutSome(agreed, l.agree) || l.needsSilent(agreed)),
 		LacksDrive:   l.resumesWithoutDrive(),
 		Skips:        slices.ContainsFunc(l.agree.InSync, l.isSkipped),
 	}
