@@ -3,6 +3,7 @@ package manage
 import (
 	"errors"
 	"fmt"
+	"slices"
 	"strings"
 
 	"github.com/sheepdog-go/sheepdog/cluster/state"
@@ -29,8 +30,11 @@ func nameUnlock(now *state.Map, cmd *state.Command, err error) error {
 		if strings.HasPrefix(v.Name, "-") {
 			name = "-- " + name
 		}
-		named := *refusal
-		named.Text += fmt.Sprintf("; if %s no longer has the disk, `sheep vdi lock unlock %s` frees the VDI", users[0].Guest, name)
+		named, unused := *refusal, users[0].Guest+" no longer has the disk"
+		if slices.ContainsFunc(users, func(s *state.Session) bool { return s.Guest != users[0].Guest }) {
+			unused = fmt.Sprintf("none of the guests in `sheep vdi lock list %s` has the disk any more", name)
+		}
+		named.Text += fmt.Sprintf("; if %s, `sheep vdi lock unlock %s` frees the VDI", unused, name)
 		return &named
 	}
 	return err

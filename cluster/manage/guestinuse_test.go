@@ -32,4 +32,11 @@ func TestGuestsRefusalNamesTheUnlock(t *testing.T) {
 			t.Errorf("%s: it says %q", name, refusal.Text)
 		}
 	}
+	// The unlock also takes the disk from the guests that the refusal does not name.
+	m.Sessions = []*state.Session{{Vid: created.Vid, Guest: "qemu 7"}, {Vid: created.Vid, Guest: "qemu 8"}}
+	busy := &state.Error{Code: state.Busy, Blocker: state.BlockerOther}
+	err := nameUnlock(m, &state.Command{DeleteVDI: &state.DeleteVDI{Name: "iso"}}, busy)
+	if !strings.Contains(err.Error(), "none of the guests in `sheep vdi lock list iso`") {
+		t.Errorf("with two guests it says %q", err)
+	}
 }

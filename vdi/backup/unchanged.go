@@ -123,8 +123,11 @@ func (s *staged) inUse(m *state.Map) error {
 	// unlock leaves the readers.
 	user, unlock := users[0], ""
 	if !s.update && (user.Pins || !user.Read && user.Guest != "") {
-		unlock = fmt.Sprintf("; if %s no longer has the disk, %s frees the VDI", user.Guest,
-			Suggest("vdi lock unlock", []string{s.Name}))
+		name, unused := []string{s.Name}, user.Guest+" no longer has the disk"
+		if slices.ContainsFunc(users, func(o *state.Session) bool { return o.Guest != user.Guest }) {
+			unused = "none of the guests in " + Suggest("vdi lock list", name) + " has the disk any more"
+		}
+		unlock = fmt.Sprintf("; if %s, %s frees the VDI", unused, Suggest("vdi lock unlock", name))
 	}
 	return refuse(state.Busy, "VDI %s is in use by %s%s", s.Name, user.Owner, unlock)
 }

@@ -188,14 +188,18 @@ func TestWhatDoesNotFitIsRefused(t *testing.T) {
 		d := w.Machine(0).Disk("copy")
 		refused(t, w, "copy", two, syscall.EBUSY, "in use by")
 		d.Close()
-		for _, guest := range []client.OpenOptions{{Guest: "qemu 7"}, {Guest: "qemu 7", ReadOnly: true, Pins: true}} {
+		hold := func(guest client.OpenOptions, says string) *client.Disk {
 			held, err := w.Machine(0).Gateway().Open(w.Ctx, "copy", "", guest)
 			if err != nil {
 				t.Fatal(err)
 			}
-			refused(t, w, "copy", two, syscall.EBUSY, "`sheep vdi lock unlock copy` frees the VDI")
-			held.Close(w.Ctx)
+			refused(t, w, "copy", two, syscall.EBUSY, says+", `sheep vdi lock unlock copy` frees the VDI")
+			return held
 		}
+		hold(client.OpenOptions{Guest: "qemu 7"}, "if qemu 7 no longer has the disk").Close(w.Ctx)
+		reader := hold(client.OpenOptions{Guest: "qemu 7", ReadOnly: true, Pins: true}, "if qemu 7 no longer has the disk")
+		hold(client.OpenOptions{Guest: "qemu 8"}, "`sheep vdi lock list copy` has the disk any more").Close(w.Ctx)
+		reader.Close(w.Ctx)
 		fill(t, w, "copy", 0, 512, 3)
 		refused(t, w, "copy", two, nil, "`sheep vdi rollback copy -s 1` discards these changes")
 		w.Propose(&state.Command{Rollback: &state.Rollback{Name: "copy", Snap: "1"}})
