@@ -37,7 +37,8 @@ func (v *View) lineageOf(x *state.VDI, added []uint32) *lineage {
 	l := &lineage{m: v.m, vdi: x, added: added,
 		chain: map[objstore.VidGen]bool{}, forgotten: map[objstore.VidGen]bool{}, unrelated: map[objstore.VidGen]bool{}}
 	// The states of one disk follow each other without branches: a clone or a rollback begins
-	// another disk. So each earlier state of an ancestor's disk is an ancestor too.
+	// another disk. So each earlier state of an ancestor's disk is an ancestor too. VDIs that share
+	// an identity are the exception (see branches).
 	until := map[uint64]uint64{} // for each such disk, the generation of its last state in the chain
 	for a := x; a != nil; a = v.m.VDI(a.Parent) {
 		l.chain[layerOf(a)] = true
@@ -51,14 +52,16 @@ func (v *View) lineageOf(x *state.VDI, added []uint32) *lineage {
 
 // learn adds what an older map knows of the family.
 func (l *lineage) learn(old *state.Map, until map[uint64]uint64) {
-	var family []*state.VDI
-	walked, sawDisk := map[uint32]bool{}, false
-	for _, o := range old.VDIs {
-		if o.Root != l.vdi.Root || o.RootGen != l.vdi.RootGen {
+	family := slices.DeleteFunc(slices.Clone(old.VDIs), func(o *state.VDI) bool { return o.Root != l.vdi.Root || o.RootGen != l.vdi.RootGen })
+	branched, own := l.branches(old, family)
+	walked, sawDisk, doubt := map[uint32]bool{}, false, false
+	for _, o := range family {
+		switch {
+		case l.chain[layerOf(o)]:
+		case o.Gen > until[o.Disk] || knows(l.m, layerOf(o)):
 			continue
-		}
-		family = append(family, o)
-		if !l.chain[layerOf(o)] && (o.Gen > until[o.Disk] || knows(l.m, layerOf(o))) {
+		case branched[o.Disk] && !own[o.Disk][o.Vid]:
+			doubt = doubt || own[o.Disk] == nil
 			continue
 		}
 		sawDisk = sawDisk || o.Disk == l.vdi.Disk
@@ -70,10 +73,37 @@ func (l *lineage) learn(old *state.Map, until map[uint64]uint64) {
 	}
 	// A map from before the VDI's disk began does not show where that disk branched off.
 	for _, o := range family {
-		if sawDisk && !walked[o.Vid] {
+		if sawDisk && !doubt && !walked[o.Vid] {
 			l.unrelated[layerOf(o)] = true
 		}
 	}
+}
+
+// branches finds the disks that have several last states in an older map. If a mirror's id shows
+// which of them is the VDI's, own has the vids of that state and its ancestors.
+func (l *lineage) branches(old *state.Map, family []*state.VDI) (branched map[uint64]bool, own map[uint64]map[uint32]bool) {
+	continued := map[uint32]bool{}
+	for _, o := range family {
+		if p := old.VDI(o.Parent); p != nil && p.Disk == o.Disk {
+			continued[p.Vid] = true
+		}
+	}
+	branched, own = map[uint64]bool{}, map[uint64]map[uint32]bool{}
+	work := l.m.Working(l.vdi.Name)
+	for _, o := range family {
+		if continued[o.Vid] {
+			continue
+		}
+		_, second := branched[o.Disk]
+		branched[o.Disk] = second
+		if work != nil && o.State <= state.Closing && o.MirrorID != "" && o.MirrorID == work.MirrorID {
+			own[o.Disk] = map[uint32]bool{}
+			for _, a := range old.Chain(o.Vid) {
+				own[o.Disk][a.Vid] = true
+			}
+		}
+	}
+	return branched, own
 }
 
 // through returns the layers of an object that the VDI reads through, the newest first. A copy that
