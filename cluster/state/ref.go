@@ -64,21 +64,34 @@ func (m *Map) Find(r Ref) *VDI {
 // MayContinue reports whether v, a working VDI or a snapshot, can be the working VDI of r or a
 // later state of it.
 func (m *Map) MayContinue(v *VDI, r Ref) bool {
-	switch seen := m.VDI(r.Vid); {
+	switch {
 	case v.Disk != r.Identity:
 		return false
 	case r.Vid == 0:
 		return true
 	case v.Root != r.Root:
 		return false
-	case seen != nil && seen.Gen == r.Gen:
+	case v.Disk == v.RootGen: // it has begun the family, so no sibling has its identity
+		return true
+	}
+	var id string
+	if work := m.Working(v.Name); work != nil {
+		id = work.MirrorID
+	}
+	if id != "" && id == r.MirrorID {
+		return true
+	}
+	if seen := m.VDI(r.Vid); seen != nil && seen.Gen == r.Gen {
+		if seen.State == Frozen && seen.Name == v.Name { // also on a branch that a promotion has left
+			return true
+		}
 		for v != nil && v.Vid != seen.Vid {
 			v = m.VDI(v.Parent)
 		}
 		return v != nil
 	}
-	work := m.Working(v.Name)
-	return v.Gen > r.Gen && (work == nil || work.MirrorID == "" || r.MirrorID == "" || work.MirrorID == r.MirrorID)
+	// The layer is gone, or this map is older than it.
+	return (v.Gen > r.Gen || m.Index < r.Gen) && (id == "" || r.MirrorID == "")
 }
 
 // Same reports whether a and b refer to one VDI. In doubt they do, so that locks exclude each
