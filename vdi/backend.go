@@ -206,13 +206,16 @@ func (b *Backend) Current() string { return b.only(b.c.Map()) }
 func (b *Backend) only(m *state.Map) string {
 	last := b.served.Load()
 	name, snap := SplitName(b.o.Only)
-	if last == nil || b.o.Identity != 0 && b.o.Identity != last.Identity {
+	ref := state.Ref{Name: b.o.Only, Identity: b.o.Identity} // it may have been renamed before NewBackend
+	switch {
+	case b.o.Identity == 0 && last == nil:
 		return b.o.Only
-	}
-	if snap == "" && b.o.Identity == 0 {
+	case b.o.Identity == 0 && snap == "":
 		return last.currentName(m)
+	case last != nil && (b.o.Identity == 0 || b.o.Identity == last.Identity):
+		ref = last.Ref
 	}
-	v := m.Find(last.Ref)
+	v := m.Find(ref)
 	if named, _ := m.Lookup(name, snap); v == nil || v == named {
 		return b.o.Only
 	}

@@ -157,3 +157,17 @@ func TestOnlyOneOfSnapshotsWithOneIdentity(t *testing.T) {
 		w.serves(b, 0)
 	})
 }
+
+// A node makes the Backend for a device by the name that sheep-nbd saw last.
+func TestOnlyFindsAnIdentityThatWasRenamedBefore(t *testing.T) {
+	world.Run(t, world.Options{Nodes: 1, Groups: 2}, func(t *testing.T, base *world.World) {
+		w := writersWorld{base, t}
+		w.Create("a", 1<<20)
+		w.Create("b", 2<<20)
+		o := vdi.BackendOptions{Only: "a", Identity: w.Map().Working("a").Identity()}
+		w.rename("a", "c")
+		w.serves(vdi.NewBackend(w.Machine(0).Gateway(), o), 1<<20)
+		w.rename("b", "a")
+		w.serves(vdi.NewBackend(w.Machine(0).Gateway(), o), 1<<20)
+	})
+}
