@@ -56,3 +56,25 @@ func TestG5GuestsOfVDIsWithOneIdentity(t *testing.T) {
 		first.works(0, 'A')
 	})
 }
+
+// Releases before 0.10 write no trace, and drop it when they save a record.
+func TestG3ClaimWithoutATraceIsTakenOver(t *testing.T) {
+	eachWay(t, func(t *testing.T, r rig) {
+		g := r.a.mustBoot()
+		g.works(0, 'A')
+		r.a.current().kill()
+		r.a.mu.Lock()
+		for p, record := range r.a.records {
+			record.Trace = state.Trace{}
+			r.a.records[p] = record
+		}
+		r.a.mu.Unlock()
+		r.Snapshot("vm", "meanwhile")
+		r.a.start().connect()
+		g.works('A', 'B')
+		records, _ := r.a.current().Load()
+		if len(records) != 1 || records[0].Trace.Root != r.vm().Root {
+			t.Errorf("the records are %+v", records)
+		}
+	})
+}
