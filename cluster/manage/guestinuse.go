@@ -47,6 +47,8 @@ func replacedBy(cmd *state.Command) (names []string) {
 		return []string{cmd.DeleteVDI.Name}
 	case cmd.Rollback != nil:
 		return []string{cmd.Rollback.Name}
+	case cmd.PrepareRollback != nil:
+		return []string{cmd.PrepareRollback.Name}
 	case cmd.GroupRollback != nil:
 		for _, one := range cmd.GroupRollback.VDIs {
 			names = append(names, one.Name)

@@ -74,7 +74,8 @@ func (s *shell) vdiRollback(c *cli.Context) error {
 	case r.Snapshot == "":
 		return usagef("sheep vdi rollback: name a snapshot of %s with -s", r.Name)
 	}
-	return perform(s, c, fmt.Sprintf("Failed to roll back VDI %s to snapshot %s", r.Name, r.Snapshot), (*manage.Client).RollBack, r)
+	err = perform(s, c, fmt.Sprintf("Failed to roll back VDI %s to snapshot %s", r.Name, r.Snapshot), (*manage.Client).RollBack, r)
+	return accessOf(c).Direct(err)
 }
 
 func (s *shell) vdiDeleteCommand() *command {
@@ -171,7 +172,7 @@ func (s *shell) deleteOne(c *cli.Context, r manage.DeleteRequest) error {
 	if d.Remains != nil && err == nil && c.Bool("raw") && !s.dog { // zfs destroy -r takes the snapshots along
 		fmt.Fprintln(s.err, "Warning: -r stands for --raw, not for --with-snapshots.")
 	}
-	return s.explainMissing(c, err, cmdline.OwnTag, r.Snapshot, r.Name)
+	return s.explainMissing(c, accessOf(c).Direct(err), cmdline.OwnTag, r.Snapshot, r.Name)
 }
 
 func subject(name, snap string) string {

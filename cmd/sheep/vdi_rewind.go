@@ -62,7 +62,7 @@ func (s *shell) rollBackGroup(c *cli.Context, r manage.GroupRollbackRequest) err
 	if err == nil && !r.At.IsZero() {
 		fmt.Fprintf(s.err, "Rolled back to %s.\n", units.Second(list[0].Taken))
 	}
-	return err
+	return accessOf(c).Direct(err)
 }
 
 func (s *shell) vdiHistoryCommand() *command {
