@@ -58,5 +58,19 @@ status_is() { at 1 "sheep cluster info | grep '^Cluster status: $1'"; }
 # page HEADING: the commands in that section of the page $manual. block HEADING N: their Nth block.
 manual=start/install
 section() { sed -n "/^##* $1\$/,/^##/p" "$repo/docs/$manual.md"; }
-page() { section "$1" | sed -n 's/^    //p' | grep . || echo false; }
-block() { section "$1" | sed -n 's/^    //p;t;s/.*//p' | awk -v RS= "NR == $2" | grep . || echo false; }
+page() { section_commands "$1" | grep . || echo false; }
+block() { section_commands "$1" | awk -v RS= "NR == $2" | grep . || echo false; }
+
+# section_commands HEADING leaves out the prose, and the output in blocks whose commands follow "$ ".
+section_commands() {
+  section "$1" | awk '/^    \$ / { console = 1; print substr($0, 7); next }
+    /^    / { if (!console) print substr($0, 5); next }
+    /./ { console = 0 }
+    !console { print "" }'
+}
+
+# by_hand HEADING...: the commands of these sections of the page "Work by hand", for machine $n.
+by_hand() {
+  local heading
+  for heading; do manual=reference/by-hand page "$heading"; done | sed -E "s/--listen 10\.0\.0\.[0-9]/--listen 10.0.0.$n/"
+}
