@@ -3,7 +3,9 @@ package replica_test
 import (
 	"fmt"
 	"slices"
+	"strings"
 	"sync/atomic"
+	"syscall"
 	"testing"
 	"time"
 
@@ -226,4 +228,39 @@ func TestR39HalfOfAnObjectWaitsForASilentMember(t *testing.T) {
 		}
 		r.wantFlushedBlocks()
 	})
+}
+
+// The drive of the only whole copy fails while that copy makes the other member equal. With
+// min-copies 2, the set is too small to take its node out, and the takeover skips it instead. The
+// member with half of an object has to wait for that drive in both cases.
+func TestR39HalfOfAnObjectWaitsForAFailedDrive(t *testing.T) {
+	for _, minCopies := range []int{1, 2} {
+		for _, restarts := range []bool{true, false} {
+			t.Run(fmt.Sprintf("min-copies %d, restart %v", minCopies, restarts), func(t *testing.T) {
+				withLayers(t, world.Options{Copies: 2, MinCopies: minCopies}, func(t *testing.T, r layered) {
+					whole, half := r.primary, r.others[0]
+					if r.stopAt(partIsLaid, whole, whole, half) == nil {
+						t.Fatal("no takeover has copied anything")
+					}
+					whole.Disturb(func(_, name string) error {
+						if strings.Contains(name, "/epoch") {
+							return nil
+						}
+						return syscall.EIO
+					})
+					r.Until(time.Minute, "the drive has failed", func() bool { return r.group().Primary.Node != whole.Node().Self().Node })
+					r.when(nil)
+					r.Pass(10 * time.Second)
+					if g := r.group(); g.RecoveredAt == g.Resumes {
+						t.Errorf("the resume has ended with the set %v", g.InSync)
+					}
+					if restarts {
+						whole.Kill()
+					}
+					whole.Disturb(nil)
+					r.wantFlushedBlocks()
+				})
+			})
+		}
+	}
 }

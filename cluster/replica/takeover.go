@@ -158,6 +158,9 @@ func (t *takingOver) skipFailedDisks(l *leading) {
 	if len(l.agree.InSync) > max(l.minCopies(), 1) || l.change != nil {
 		return
 	}
+	if l.resumesWithoutDrive() && !l.knowsCopy() { // that drive may have the only complete copy (R39)
+		return
+	}
 	l.members = slices.DeleteFunc(slices.Clone(l.members), func(m *member) bool {
 		if t.failed[m.Member] {
 			m.drop()

@@ -186,6 +186,38 @@ func TestR39MemberWithoutItsDriveCountsAsAbsent(t *testing.T) {
 	})
 }
 
+// With min-copies 2, the takeover cannot take that member out, and would skip it. Writes wait in
+// any case.
+func TestR39MemberWithoutItsDriveInTheSmallestSet(t *testing.T) {
+	p := pair
+	p.options.Disks, p.options.Groups, p.options.MinCopies = 2, 16, 2
+	for name, fault := range map[string]error{"missing": syscall.ENOENT, "failed": syscall.EIO} {
+		for _, story := range []string{"complete", "returns", "force"} {
+			t.Run(name+"/"+story, func(t *testing.T) {
+				withSite(t, p, 31, func(s *site) {
+					m := s.withoutDrive(fault, story != "complete")
+					switch story {
+					case "complete":
+						s.readsAll("without the drive")
+					case "returns":
+						s.finding(health.DataInDoubt)
+					case "force":
+						s.finding(health.DataInDoubt)
+						s.force()
+						if time.Sleep(10 * time.Second); s.reports(health.DataInDoubt) {
+							s.t.Error("the groups still wait after the force")
+						}
+						return
+					}
+					m.Disturb(nil)
+					s.heal()
+					s.readsAll("with the drive back")
+				})
+			})
+		}
+	}
+}
+
 // The resync of a third copy is due, and cannot begin.
 func TestR39WaitIsNoUnexplainedStall(t *testing.T) {
 	withSite(t, oneGroup(three), 2, func(s *site) {
