@@ -90,6 +90,17 @@ ring_drive() {
   servers+=(drive)
 }
 
+# ring_peer offers a plain file on that drive through qemu-nbd, with its default of the page cache.
+ring_peer() {
+  mkdir "$W/peer" && truncate -s 4G "$W/peer/raw"
+  spawn qemu-nbd -f raw -x peer -t -k "$W/peer.sock" "$W/peer/raw"
+  pids_of[peer]=$spawned dirs_of[peer]=$W/peer
+  must "qemu-nbd listens" wait_until 30 listens_on "$W/peer.sock" "$spawned"
+  ring_qemu peer "driver=nbd,server.type=unix,server.path=$W/peer.sock,export=peer"
+  ring_connect peer
+  servers+=(peer)
+}
+
 # ring_qemu WHO BLOCKDEV
 ring_qemu() {
   spawn qemu-storage-daemon --blockdev "node-name=d,$2" \
@@ -168,6 +179,7 @@ ring() {
   ring_offer direct --log-level info --direct -k
   [[ $* != *guests* ]] || guests_attach vhost
   if wanted drive; then ring_drive; fi
+  if wanted peer; then ring_peer; fi
   if [ -n "$before" ]; then
     as_before ring_cluster
     as_before ring_offer before-qemu -k
@@ -199,7 +211,7 @@ ring() {
     for who in "${servers[@]}"; do
       for other in "before-$who" before-qemu qemu; do [ ! -s "$W/$other.turns" ] || break; done
       case $who in
-        before-*|drive|"$other") ;;
+        before-*|drive|peer|"$other") ;;
         blind) compare blind "$job" blind vhost ;;
         *) compare "$who" "$job" "$who" "$other"
            [[ $job != guests* || ! -s $W/$other.turns ]] || echo "mean $job $who $(paired "$who" "$other" 6)" ;;
