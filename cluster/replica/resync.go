@@ -133,10 +133,10 @@ func (r *resync) copyObject(key objstore.Key, theirs theirObject) error {
 	if !r.inSet {
 		e.resyncer.log.copied(r.x.Node, result.Bytes, err == nil)
 	}
+	ours := r.data.VersionOf(key) // at every level: its lock must not make a replay with logs differ
 	if err != nil || !e.log.Enabled(r.j.ctx, slog.LevelDebug) {
 		return err
 	}
-	ours := r.data.VersionOf(key)
 	why := "the versions differ"
 	switch {
 	case !theirs.exists:
