@@ -90,11 +90,11 @@ func init() { // the functions refer to the table
 			{"a shard is sent", 3, request(wire.KindShardPut)},
 			{"a shard is durable", 3, answer(wire.KindShardPut)},
 			{"blocks are pointed into a stripe", 8, entry(objstore.KindEncoded)},
-			{"the record is flushed", 8, request(wire.KindSync)},
+			{"the record is flushed", 60, request(wire.KindSync)},
 			{"a shard is deleted", 20, request(wire.KindShardDelete)},
 		}},
 		{"rebuild", 8, coded, (*aimer).beginRebuild, []step{
-			{"raft has the new holder", 10, command(func(c *state.Command) bool { return c.ReplaceHolders != nil })},
+			{"raft has the new holder", 40, command(func(c *state.Command) bool { return c.ReplaceHolders != nil })},
 			{"shards are listed", 5, request(wire.KindShardList)},
 			{"a shard is read", 15, answer(wire.KindShardRead)},
 			{"a shard is sent", 10, request(wire.KindShardPut)},
