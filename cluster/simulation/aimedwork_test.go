@@ -199,14 +199,32 @@ func (a *aimer) message(m *world.Message) world.Fate {
 	case m.Answer:
 	case m.Kind == wire.KindRenew && a.slowLeases.Load():
 		return world.Fate(150 * time.Millisecond)
+	case m.Kind == wire.KindCopyData && a.isAhead(m):
+		return a.meddle(m, 500*time.Millisecond) // the client may still be looking for the primary
 	case m.Kind == wire.KindCopyData && a.meddles.Load() && a.percent(50):
-		return a.meddle(m)
+		return a.meddle(m, 5*time.Millisecond)
 	}
 	return world.Arrives
 }
 
+// isAhead reports whether the object that is being copied is ahead of its source's log. That is
+// rare, and the next write then lowers its version.
+func (a *aimer) isAhead(m *world.Message) bool {
+	key, _ := wire.EachCopyItem(m.Meta, func(wire.CopyItem) error { return nil })
+	for _, x := range a.present() {
+		if n := x.Node(); n != nil && x.Host == m.From {
+			for _, st := range n.Stores() {
+				if id := objstore.GroupID(m.Group); slices.Contains(st.Groups(), id) {
+					return st.Group(id).VersionOf(objstore.Key(key)).LSN > st.Group(id).Last().LSN
+				}
+			}
+		}
+	}
+	return false
+}
+
 // meddle overwrites and flushes a block that is on its way to a replica.
-func (a *aimer) meddle(m *world.Message) world.Fate {
+func (a *aimer) meddle(m *world.Message, delay time.Duration) world.Fate {
 	var blocks []int
 	key, _ := wire.EachCopyItem(m.Meta, func(it wire.CopyItem) error {
 		blocks = append(blocks, int(it.Block))
@@ -222,7 +240,7 @@ func (a *aimer) meddle(m *world.Message) world.Fate {
 		<-written
 		a.request(a.volume, wire.KindFlush, 0, 0)
 	})
-	return world.Fate(5 * time.Millisecond)
+	return world.Fate(delay)
 }
 
 // compare reads every register and snapshot, and compares all replicas, before anything is written
