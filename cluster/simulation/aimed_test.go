@@ -56,10 +56,12 @@ type aimer struct {
 	deaf       atomic.Pointer[[]string] // hosts that get no entries
 	meddles    atomic.Bool              // a client overwrites blocks while they are being copied
 	slowLeases atomic.Bool              // nodes answer a takeover before they are in service
+	silenced   atomic.Pointer[silence]
 	unlockedAt time.Duration
 
-	mu     sync.Mutex // guards what follows
-	chance *rand.Rand // of the hooks
+	mu     sync.Mutex                // guards what follows
+	chance *rand.Rand                // of the hooks
+	terms  map[*world.Machine]uint64 // the highest that each has stored in raft's log
 }
 
 // aimedShapes are nodes, copies and min-copies.
@@ -72,7 +74,8 @@ func aimedBeginning(seed uint64) beginning {
 	r := seeded.Stream(seed, "shape")
 	shape := aimedShapes[r.IntN(len(aimedShapes))]
 	a := &aimer{nodes: shape[0], copies: shape[1], minCopies: shape[2], groups: 1 + r.IntN(4)/3,
-		partBlocks: []int{0, 8}[r.IntN(2)], losesUnsynced: r.IntN(4) > 0, chance: seeded.Stream(seed, "hooks")}
+		partBlocks: []int{0, 8}[r.IntN(2)], losesUnsynced: r.IntN(4) > 0, chance: seeded.Stream(seed, "hooks"),
+		terms: map[*world.Machine]uint64{}}
 	b := beginning{has: featureSet{}, level: cmp.Or(*simLevel, state.NewestLevel), aims: a}
 	with, without := namesIn(*simWith), namesIn(*simWithout)
 	for name, percent := range aimedFeatures { // each has its own stream, so their order does not matter

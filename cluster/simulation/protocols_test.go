@@ -258,7 +258,7 @@ func (a *aimer) beginEncoding(aim func()) func() bool {
 	return a.wholeAfter(2*time.Second, always)
 }
 
-// beginElection ends the leader while it has a command.
+// beginElection ends the leader while it has a command, or has a voter miss an election.
 func (a *aimer) beginElection(aim func()) func() bool {
 	leader := a.w.Leader()
 	i := slices.IndexFunc(a.present(), func(m *machine) bool { return m.Machine == leader })
@@ -268,8 +268,12 @@ func (a *aimer) beginElection(aim func()) func() bool {
 	a.writeTails(a.members(a.group()))
 	over := a.order(func() { a.w.takeSnapshot(a.volume) })
 	a.w.pass(500 * time.Microsecond)
-	a.w.event("the leader %s ends", leader.Host)
-	a.w.end(way(a.r.IntN(2) == 0), a.present()[i])
+	if how := a.r.IntN(4); how < 2 {
+		a.w.event("the leader %s ends", leader.Host)
+		a.w.end(way(how == 0), a.present()[i])
+	} else {
+		a.missElection(a.present()[(i+1)%len(a.present())])
+	}
 	aim()
 	return func() bool { return over() && a.w.Leader() != nil && a.served() }
 }

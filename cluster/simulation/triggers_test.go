@@ -1,6 +1,7 @@
 package simulation
 
 import (
+	"encoding/binary"
 	"slices"
 	"strings"
 
@@ -164,6 +165,9 @@ func (s *sign) group() *state.Group {
 
 // logged is the world's Logged.
 func (a *aimer) logged(m *world.Machine, ch medium.Change) {
+	if ch.Key == medium.TermKey {
+		a.storesTerm(m, binary.BigEndian.Uint64(ch.Value))
+	}
 	if a.trap.Load() == nil {
 		return
 	}
