@@ -1,6 +1,7 @@
 package robot
 
 import (
+	"fmt"
 	"slices"
 	"strings"
 	"time"
@@ -22,6 +23,8 @@ type standby struct {
 	own     *mirror.Service // of the first site, for comparisons and repairs
 	// mayDiffer says that the first site has announced a loss of data.
 	mayDiffer bool
+	// awaitsVerify says that the last round was refused until the sites are compared.
+	awaitsVerify bool
 }
 
 func (r *robot) addStandby() {
@@ -61,6 +64,7 @@ func (s *standby) end() {
 func (r *robot) pull() (ok bool) {
 	results, err := r.standby.service.Once(r.ctx())
 	r.notef("the standby pulls: %v %v", results, err)
+	r.standby.awaitsVerify = len(results) == 1 && strings.Contains(fmt.Sprint(results[0].Err), "`sheep mirror verify "+mirrorSet+"`")
 	return err == nil && len(results) == 1 && results[0].Err == nil
 }
 
@@ -143,11 +147,14 @@ func (r *robot) compareSites() {
 	}
 	r.standby.Machine(0).FS().SetCapacity(0, 0)
 	differences := func() uint64 {
-		r.expect(2*time.Minute, "the standby pulls", r.pull)
+		r.expect(2*time.Minute, "the standby pulls", func() bool { return r.pull() || r.standby.mayDiffer && r.standby.awaitsVerify })
 		list, err := r.standby.own.Verify(r.ctx(), mirrorSet, nil)
 		r.must(err, "compare the sites")
 		if r.notef("the comparison: %+v", list); list[0].Uncopied {
 			r.fatalf("the sites have no common round")
+		}
+		if list[0].Different == 0 && r.standby.awaitsVerify {
+			r.expect(2*time.Minute, "the standby pulls after the comparison", r.pull)
 		}
 		return list[0].Different
 	}
