@@ -27,7 +27,8 @@ func (r *robot) testTruth() {
 	untruth, patience := "", 2*time.Second
 	if r.isSlow() {
 		// A guest may have no other way to its data than the slow link, which is no finding.
-		patience = 2*failover + time.Duration(len(r.cells())*cellBytes/slowLinkSpeed)*time.Second
+		// It gets a third of that link or more. The rest carries replication and large pings.
+		patience = 2*failover + time.Duration(3*len(r.cells())*cellBytes/slowLinkSpeed)*time.Second
 	}
 	for end := time.Now().Add(lag); time.Now().Before(end); time.Sleep(2 * time.Second) {
 		e, m := r.visit(patience), r.contact()
