@@ -40,7 +40,7 @@ type Leader struct {
 	raftNext time.Time
 	demote   string     // uuid of a silent voter that is in the way of a removal
 	seen     *state.Map // the last one looked at, and what there was to do by it
-	waits    bool       // groups that lost their primary
+	waits    bool       // groups that lost their primary, or missed a member's return
 	closes   bool       // snapshots being taken
 	hands    bool       // VDIs being handed over
 	ruled    []*state.VDI
@@ -182,7 +182,9 @@ func (l *Leader) look(m *state.Map) {
 		return
 	}
 	l.seen = m
-	l.waits = slices.ContainsFunc(m.Groups, func(g *state.Group) bool { return g.Primary.Node == state.NoNode })
+	l.waits = slices.ContainsFunc(m.Groups, func(g *state.Group) bool {
+		return g.Primary.Node == state.NoNode || m.MissedReturn(g)
+	})
 	l.closes, l.hands, l.trashed, l.quiescing = false, false, false, nil
 	for _, v := range m.VDIs {
 		if v.Quiesce != nil {

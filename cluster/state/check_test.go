@@ -105,8 +105,13 @@ func checkTerms(old, now *Map, cmd *Command) error {
 	})
 }
 
-// tookBack says that a group without a copy took back a member that returned.
-func tookBack(was, is *Group) bool { return was.Lost() && is.Resumes == was.Resumes+1 }
+// tookBack says that a group took back a member that returned, while it had no copy or while its
+// resume had not ended.
+func tookBack(was, is *Group) bool {
+	resuming := was.RecoveredAt != was.Resumes && is.Resumes == was.Resumes
+	returned := slices.ContainsFunc(is.InSync, func(b Member) bool { return !slices.Contains(was.InSync, b) })
+	return was.Lost() && is.Resumes == was.Resumes+1 || resuming && returned && is.Granted == is.Term
+}
 
 // checkEntry: invariant 3; nobody comes into a set except by its primary's word, by resuming, or by
 // force.

@@ -72,7 +72,8 @@ func (m *Map) HasAll(g *Group, leased []Member) bool {
 	})
 }
 
-// ResumeDue says which groups a leader should put into a Resume. These have no primary, and
+// ResumeDue says which groups a leader should put into a Resume. These have a member in service and
+// have missed the return of another. Or they have no primary, and
 //
 //   - a member is in service after all, or
 //   - all members have returned that may return, or
@@ -86,11 +87,16 @@ func (m *Map) ResumeDue(leased []Member, waited func(*Group) bool) []GroupTerm {
 	}
 	var list []GroupTerm
 	for _, g := range m.Groups {
-		if g.Primary.Node == NoNode && m.resumeDue(g, leased, waited) {
+		if m.mayResume(g, leased) && m.resumeDue(g, leased, waited) {
 			list = append(list, GroupTerm{g.ID, g.Term})
 		}
 	}
 	return list
+}
+
+// mayResume reports whether a Resume concerns a group.
+func (m *Map) mayResume(g *Group, leased []Member) bool {
+	return g.Primary.Node == NoNode || m.MissedReturn(g) && len(m.serving(g.InSync, leased)) > 0
 }
 
 func (m *Map) resumeDue(g *Group, leased []Member, waited func(*Group) bool) bool {
@@ -113,7 +119,7 @@ func (e *edit) resume(c *Resume) *Error {
 	why := refuse(Stale, "every group has moved on")
 	for _, t := range c.Groups {
 		i := e.m.groupAt(t.Group)
-		if i < 0 || e.m.Groups[i].Term != t.Term || e.m.Groups[i].Primary.Node != NoNode {
+		if i < 0 || e.m.Groups[i].Term != t.Term || !e.m.mayResume(e.m.Groups[i], c.Leased) {
 			continue
 		}
 		g := e.m.Groups[i]

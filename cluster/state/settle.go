@@ -66,6 +66,14 @@ func (m *Map) seeksCopy(g *Group) bool {
 	return m.AtLevel(2) && g.Lost() || m.AtLevel(5) && g.RecoveredAt != g.Resumes && g.Forced != g.Granted
 }
 
+// MissedReturn reports that a set seeks a copy, and names an incarnation whose node has registered
+// again. That happens if no other member had a lease at that moment, which includes a primary whose
+// first lease was on its way (R6).
+func (m *Map) MissedReturn(g *Group) bool {
+	superseded := func(b Member) bool { return b != m.Current(b.Node) }
+	return m.AtLevel(11) && m.seeksCopy(g) && slices.ContainsFunc(g.InSync, superseded)
+}
+
 // takeBack is for a group that seeks a copy. Members that returned take the places of their former
 // incarnations. They would leave the set otherwise (R6).
 func (e *edit) takeBack(i int) bool {
@@ -81,7 +89,8 @@ func (e *edit) takeBack(i int) bool {
 			absent = append(absent, now)
 		}
 	}
-	if !slices.ContainsFunc(here, func(b Member) bool { return !slices.Contains(g.InSync, b) }) {
+	isNew := func(b Member) bool { return !slices.Contains(g.InSync, b) }
+	if !slices.ContainsFunc(here, isNew) && !e.m.MissedReturn(g) {
 		return false
 	}
 	was := *g
