@@ -156,6 +156,7 @@ var (
 )
 
 // applyAtNewestLevel returns the command's case: its fields, and its outcome without the details.
+// Neither shows whether a set that keeps a primary had missed a return, so that counts as well.
 func (c *recordedCommand) applyAtNewestLevel() (string, error) {
 	cmd, err := DecodeCommand(append([]byte{NewestLevel}, c.text...))
 	if err != nil {
@@ -189,7 +190,11 @@ func (c *recordedCommand) applyAtNewestLevel() (string, error) {
 	for _, name := range fieldName.FindAll(c.text, -1) {
 		names[string(name)] = true
 	}
-	return fmt.Sprint(slices.Sorted(maps.Keys(names)), res.Code, nameOrNumber.ReplaceAllString(res.Error, "")), nil
+	missed := slices.ContainsFunc(after.Groups, func(g *Group) bool {
+		was := before.Group(g.ID)
+		return was != nil && before.MissedReturn(was) && was.Primary.Node != NoNode && g.Primary.Node != NoNode
+	})
+	return fmt.Sprint(slices.Sorted(maps.Keys(names)), missed, res.Code, nameOrNumber.ReplaceAllString(res.Error, "")), nil
 }
 
 func outcomeHash(encodedMap, result []byte) string {
