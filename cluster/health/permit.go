@@ -158,6 +158,11 @@ func (v *View) StopObstacles(ids ...state.NodeID) state.Obstacles {
 		o.Lacking = append(o.Lacking, slices.DeleteFunc(slices.Clone(g.led.Lacking), gone)...)
 		o.Temporary = o.Temporary || g.led.Problem == ""
 	}
+	if primary, returned, ok := v.missedReturn(ids); ok {
+		o.Reasons = append(o.Reasons, fmt.Sprintf("a group has missed the return of node %s, and would lose that copy if the node stopped: "+
+			"first run `systemctl restart sheep` on node %s", m.NodeName(returned), m.NodeName(primary)))
+		o.Lacking, o.Temporary = append(o.Lacking, primary, returned), false
+	}
 	if id, ok := v.neededVote(ids, leased); ok && len(o.Reasons) == 0 {
 		o.Reasons = append(o.Reasons, fmt.Sprintf("the cluster would lose its quorum: node %s does not serve, but still votes", m.NodeName(id)))
 	}
@@ -177,6 +182,23 @@ func (v *View) StopObstacles(ids ...state.NodeID) state.Obstacles {
 	reason(shards, "too few shards would remain: %s could not be decoded until missing shards are rebuilt")
 	reason(unlisted, "the shards of %s have not been listed since a node or a drive came or went")
 	return o
+}
+
+// missedReturn finds a group that hangs below level 11 (R6), if ids has its primary or the node that
+// has returned. Only a restart of the primary takes that node back.
+func (v *View) missedReturn(ids []state.NodeID) (primary, returned state.NodeID, found bool) {
+	m := v.Map
+	for _, g := range m.Groups {
+		if m.AtLevel(11) || g.Primary.Node == state.NoNode || !m.MissedReturn(g) {
+			continue
+		}
+		for _, b := range g.InSync {
+			if b != m.Current(b.Node) && (slices.Contains(ids, b.Node) || slices.Contains(ids, g.Primary.Node)) {
+				return g.Primary.Node, b.Node, true
+			}
+		}
+	}
+	return state.NoNode, state.NoNode, false
 }
 
 // neededUnproven lists the copies that may lack objects, if guests would depend on them.

@@ -1,11 +1,14 @@
 package replica_test
 
 import (
+	"fmt"
 	"slices"
+	"strings"
 	"sync/atomic"
 	"testing"
 	"time"
 
+	"github.com/sheepdog-go/sheepdog/cluster/manage"
 	"github.com/sheepdog-go/sheepdog/cluster/state"
 	"github.com/sheepdog-go/sheepdog/cluster/wire"
 	"github.com/sheepdog-go/sheepdog/tests/world"
@@ -79,6 +82,34 @@ func TestMissedReturnAtLevel10(t *testing.T) {
 					t.Fatalf("the group does not wait for the node that has returned: %+v", g)
 				}
 				if err := heal(r, half); err != nil {
+					t.Fatal(err)
+				}
+				r.wantFlushedBlocks()
+			})
+		})
+	}
+}
+
+// The package restarts its node during an upgrade, if the cluster permits that.
+func TestUpgradeStopsNoNodeWhoseReturnWasMissed(t *testing.T) {
+	for _, minCopies := range []int{1, 2} {
+		t.Run(fmt.Sprint("min-copies ", minCopies), func(t *testing.T) {
+			withLayers(t, world.Options{Copies: 2, MinCopies: minCopies, Level: 10}, func(t *testing.T, r layered) {
+				whole, half := r.missReturn()
+				r.Pass(time.Minute)
+				wayOut := "run `systemctl restart sheep` on node " + r.Map().NodeName(half.Node().Self().Node)
+				for _, m := range []*world.Machine{whole, half} {
+					check, err := m.Admin().OKToStop(r.Ctx, manage.StopRequest{Nodes: m.Host + world.Port})
+					if err != nil || check.OK || !strings.Contains(strings.Join(check.Reasons, "; "), wayOut) {
+						t.Fatalf("ok-to-stop %s: %+v, %v", m.Host, check, err)
+					}
+					began := r.Now()
+					_, err = m.Admin().StartMaintenance(r.Ctx, manage.MaintenanceRequest{Node: m.Host + world.Port, Restart: true, Wait: 900})
+					if err == nil || !strings.Contains(err.Error(), wayOut) || r.Now() > began+time.Minute {
+						t.Fatalf("restart of %s, after %v: %v", m.Host, r.Now()-began, err)
+					}
+				}
+				if err := half.Stop(); err != nil {
 					t.Fatal(err)
 				}
 				r.wantFlushedBlocks()

@@ -96,7 +96,10 @@ func (m *Map) ResumeDue(leased []Member, waited func(*Group) bool) []GroupTerm {
 
 // mayResume reports whether a Resume concerns a group.
 func (m *Map) mayResume(g *Group, leased []Member) bool {
-	return g.Primary.Node == NoNode || m.MissedReturn(g) && len(m.serving(g.InSync, leased)) > 0
+	if g.Primary.Node == NoNode {
+		return true
+	}
+	return m.AtLevel(11) && m.MissedReturn(g) && len(m.serving(g.InSync, leased)) > 0
 }
 
 func (m *Map) resumeDue(g *Group, leased []Member, waited func(*Group) bool) bool {

@@ -68,10 +68,10 @@ func (m *Map) seeksCopy(g *Group) bool {
 
 // MissedReturn reports that a set seeks a copy, and names an incarnation whose node has registered
 // again. That happens if no other member had a lease at that moment, which includes a primary whose
-// first lease was on its way (R6).
+// first lease was on its way (R6). From level 11 on, the set takes such a node back.
 func (m *Map) MissedReturn(g *Group) bool {
 	superseded := func(b Member) bool { return b != m.Current(b.Node) }
-	return m.AtLevel(11) && m.seeksCopy(g) && slices.ContainsFunc(g.InSync, superseded)
+	return m.seeksCopy(g) && slices.ContainsFunc(g.InSync, superseded)
 }
 
 // takeBack is for a group that seeks a copy. Members that returned take the places of their former
@@ -90,7 +90,7 @@ func (e *edit) takeBack(i int) bool {
 		}
 	}
 	isNew := func(b Member) bool { return !slices.Contains(g.InSync, b) }
-	if !slices.ContainsFunc(here, isNew) && !e.m.MissedReturn(g) {
+	if !slices.ContainsFunc(here, isNew) && !(e.m.AtLevel(11) && e.m.MissedReturn(g)) {
 		return false
 	}
 	was := *g
