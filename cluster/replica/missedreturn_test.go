@@ -90,7 +90,8 @@ func TestMissedReturnAtLevel10(t *testing.T) {
 	}
 }
 
-// The package restarts its node during an upgrade, if the cluster permits that.
+// The package restarts its node during an upgrade, if the cluster permits that. The request waits
+// as long as it may, because a reboot goes ahead after a refusal, also out of turn.
 func TestUpgradeStopsNoNodeWhoseReturnWasMissed(t *testing.T) {
 	for _, minCopies := range []int{1, 2} {
 		t.Run(fmt.Sprint("min-copies ", minCopies), func(t *testing.T) {
@@ -104,8 +105,8 @@ func TestUpgradeStopsNoNodeWhoseReturnWasMissed(t *testing.T) {
 						t.Fatalf("ok-to-stop %s: %+v, %v", m.Host, check, err)
 					}
 					began := r.Now()
-					_, err = m.Admin().StartMaintenance(r.Ctx, manage.MaintenanceRequest{Node: m.Host + world.Port, Restart: true, Wait: 900})
-					if err == nil || !strings.Contains(err.Error(), wayOut) || r.Now() > began+time.Minute {
+					_, err = m.Admin().StartMaintenance(r.Ctx, manage.MaintenanceRequest{Node: m.Host + world.Port, Restart: true, Wait: 2})
+					if err == nil || !strings.Contains(err.Error(), wayOut) || r.Now() < began+2*time.Second {
 						t.Fatalf("restart of %s, after %v: %v", m.Host, r.Now()-began, err)
 					}
 				}
