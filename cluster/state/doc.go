@@ -53,8 +53,8 @@
 // to go on from. It leaves when its node registers anew, when the primary replaces it by another,
 // or when enough others have joined.
 //
-// A set that seeks a copy takes a node back that registers anew, instead of letting it go. If no
-// member had a lease when that command was written, a Resume does so as soon as one has.
+// While a set seeks a copy, a node that restarts replaces its former incarnation in the set. If no
+// member had a lease when the node registered, a later Resume makes that replacement (level 11).
 //
 // A lost set resumes with the members that returned: all of them, or after a wait that the leader
 // measures, as many as there are. One is enough. It need not wait if it surely has all that was
