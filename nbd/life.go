@@ -123,8 +123,9 @@ func (p Peer) Parted() bool { return p.end != nil && p.end.parted.Load() }
 // begun to end it. It is valid when the Device is closed.
 func (p Peer) HungUp() bool { return p.end != nil && p.end.hungUp.Load() }
 
-// Disconnected says that the client has ended its connection with a DISC. It is valid when the
-// Device is closed.
+// Disconnected says that the client has ended its connection with a DISC. On a socket without TLS,
+// that includes a DISC that the server had not reached when the client hung up. It is valid when
+// the Device is closed.
 func (p Peer) Disconnected() bool { return p.end != nil && p.end.disc.Load() }
 
 // noteEnd records for Parted, HungUp and Disconnected why the reader has ended.
@@ -136,7 +137,7 @@ func (c *Conn) noteEnd(err error) {
 	idle := c.out.answered == c.gate.taken
 	c.mu.Unlock()
 	c.peer.end.hungUp.Store(hungUp)
-	c.peer.end.disc.Store(errors.Is(err, errDisconnect))
+	c.peer.end.disc.Store(errors.Is(err, errDisconnect) || closed && c.discFollows())
 	c.peer.end.parted.Store(errors.Is(err, errDisconnect) || hungUp && why == io.EOF && idle)
 }
 

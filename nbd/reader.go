@@ -13,16 +13,15 @@ import (
 
 // readRequests runs until the client leaves or the connection breaks; the error says which.
 func (c *Conn) readRequests() error {
-	size, in := requestSize, &c.in
-	if c.terms.mode == extendedReplies {
-		size = extendedRequestSize
-	}
+	_, size := c.terms.mode.headerFormat()
+	in := &c.in
 	for {
 		if err := in.fill(size); err != nil {
 			return err
 		}
 		h := parseHeader(in.next(size), c.terms.mode)
 		in.within, in.large = true, false
+		in.nextHeader = in.consumed() + h.payload(c.terms.mode)
 		if err := c.request(&h); err != nil {
 			return err
 		}
@@ -33,11 +32,7 @@ func (c *Conn) readRequests() error {
 
 // request handles one request whose header was read: payload, admission, validation, submission.
 func (c *Conn) request(h *header) error {
-	want := magicRequest
-	if c.terms.mode == extendedReplies {
-		want = magicExtendedRequest
-	}
-	if h.magic != want {
+	if want, _ := c.terms.mode.headerFormat(); h.magic != want {
 		return &protocolError{fmt.Sprintf("request magic %#x", h.magic)}
 	}
 	if h.cmd == cmdDisc {

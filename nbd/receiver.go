@@ -18,6 +18,9 @@ type receiver struct {
 	stalled    bool      // a deadline runs for the rest of a request
 	sinceStall int       // bytes that came since it was set
 	drained    bool      // Shutdown's wake-up was seen
+
+	received   uint64 // bytes of the transmission phase that were read
+	nextHeader uint64 // where in them the next request begins
 }
 
 // aheadMax is how much of what follows a large payload is read along with it; directMin is from
@@ -34,8 +37,12 @@ func (in *receiver) begin(c *Conn, rest *bufio.Reader) {
 	if n := rest.Buffered(); n > 0 {
 		space, _ := in.space()
 		in.w, _ = rest.Read(space[:n])
+		in.received = uint64(in.w)
 	}
 }
+
+// consumed is how many of the received bytes the reader has taken.
+func (in *receiver) consumed() uint64 { return in.received - uint64(in.buffered()) }
 
 // fill reads until n bytes are buffered.
 func (in *receiver) fill(n int) error {
@@ -65,6 +72,7 @@ func (in *receiver) read() error {
 	}
 	in.arrived = time.Now()
 	in.sinceStall += n
+	in.received += uint64(n)
 	k := in.filled(n)
 	if in.dst != nil {
 		in.dst = in.dst[k:]

@@ -1,6 +1,7 @@
 package nbd
 
 import (
+	"bytes"
 	"errors"
 	"io"
 	"net"
@@ -33,6 +34,9 @@ type transport interface {
 	// left says whether the peer has ended its side, though there may be more of it to read; false
 	// where that is not known. Anybody may ask.
 	left() bool
+	// unread is what has arrived and was not read, where that is known. It does not wait, and
+	// ignores the deadline.
+	unread() io.Reader
 	setReadDeadline(t time.Time) error
 	setWriteDeadline(t time.Time) error
 	close() error
@@ -66,6 +70,8 @@ func (t *plainTransport) left() bool {
 	}
 	return false
 }
+
+func (t *plainTransport) unread() io.Reader { return bytes.NewReader(nil) }
 
 func (t *plainTransport) read(in intake) (int, error) {
 	in.idle()

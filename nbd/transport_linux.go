@@ -121,6 +121,18 @@ func (t *socketTransport) left() (gone bool) {
 	return t.rc.Control(func(fd uintptr) { gone = hungUp(fd) }) == nil && gone
 }
 
+func (t *socketTransport) unread() io.Reader { return leftovers{t.rc} }
+
+// leftovers reads a socket until it has nothing more, for whatever reason.
+type leftovers struct{ rc syscall.RawConn }
+
+func (l leftovers) Read(p []byte) (n int, err error) {
+	if l.rc.Control(func(fd uintptr) { n, _ = unix.Read(int(fd), p) }) != nil || n <= 0 {
+		return 0, io.EOF
+	}
+	return n, nil
+}
+
 // hungUp says whether the peer of a socket has ended its side: POLLRDHUP comes with the end of what
 // it sent, before that was read.
 func hungUp(fd uintptr) bool {

@@ -41,6 +41,14 @@ func (h *header) payload(mode replyMode) uint64 {
 	return 0
 }
 
+// headerFormat is the magic and the size of a request's header.
+func (m replyMode) headerFormat() (magic uint32, size int) {
+	if m == extendedReplies {
+		return magicExtendedRequest, extendedRequestSize
+	}
+	return magicRequest, requestSize
+}
+
 // terms are what a connection was told, and what its requests are held to.
 type terms struct {
 	mode     replyMode

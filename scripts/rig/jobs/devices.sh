@@ -205,6 +205,21 @@ detached_by() {
   umount /mnt; attach; detach
 }
 
+# Linux hangs up right after its DISC. The pause makes it likely that a reply fails before
+# sheep-nbd has read the DISC.
+detached_while_busy() {
+  for _ in 1 2 3 4; do
+    attach --pid-file /tmp/pid; exec 7</dev/nbd0
+    for _ in 1 2 3 4; do
+      dd if=/dev/nbd0 of=/dev/null bs=4k iflag=direct &
+      dd if=/dev/zero of=/dev/nbd0p2 bs=4k oflag=direct &
+    done
+    sleep 1; kill -STOP "$(cat /tmp/pid)"; $1 /dev/nbd0; kill -CONT "$(cat /tmp/pid)"
+    eventually [ ! -e /tmp/pid ]
+    wait; exec 7<&-
+  done
+}
+
 # A program has written to the device and closed it, but Linux writes its cache at the last close.
 cached_writes() {
   head -c 4194304 /dev/urandom >/tmp/data
