@@ -21,7 +21,7 @@ import (
 )
 
 // frozenLevel is the highest level that is in a release. scripts/release raises it.
-const frozenLevel = 10
+const frozenLevel = 11
 
 var freeze = flag.Bool("freeze", false, "write the fields and the history of the newest level to testdata")
 
