@@ -774,24 +774,27 @@ func TestCopySyncCountsWhatItCovered(t *testing.T) {
 // TestEndedDiskIsLetGo: calls that are not made any more, since the disk has ended, do not keep its
 // files open: it could not be unmounted.
 func TestEndedDiskIsLetGo(t *testing.T) {
-	_, _, s := simStore(t, nil)
-	s.Detach(true)
-	f, err := s.fs.Open("/catalog")
-	if err != nil {
-		t.Fatal(err)
-	}
-	s.disk.fail("test", syscall.EIO)
-	buf := make([]byte, BlockSize)
-	calls := map[string]error{"sync": f.Datasync()}
-	_, calls["read"] = f.ReadAt(buf, 0)
-	_, calls["write"] = f.WriteAt(buf, 0)
-	_, calls["size"] = f.Size()
-	for name, err := range calls {
-		if !errors.Is(err, ErrDiskFailed) {
-			t.Errorf("%s: %v", name, err)
+	synctest.Test(t, func(t *testing.T) {
+		_, _, s := simStore(t, nil)
+		synctest.Wait() // a new store reads its identity and the scrub's state in the background
+		s.Detach(true)
+		f, err := s.fs.Open("/catalog")
+		if err != nil {
+			t.Fatal(err)
 		}
-	}
-	if n := s.disk.watch.busy.Load(); n != 0 {
-		t.Errorf("%d calls under way", n)
-	}
+		s.disk.fail("test", syscall.EIO)
+		buf := make([]byte, BlockSize)
+		calls := map[string]error{"sync": f.Datasync()}
+		_, calls["read"] = f.ReadAt(buf, 0)
+		_, calls["write"] = f.WriteAt(buf, 0)
+		_, calls["size"] = f.Size()
+		for name, err := range calls {
+			if !errors.Is(err, ErrDiskFailed) {
+				t.Errorf("%s: %v", name, err)
+			}
+		}
+		if n := s.disk.watch.busy.Load(); n != 0 {
+			t.Errorf("%d calls under way", n)
+		}
+	})
 }
