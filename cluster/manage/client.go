@@ -65,7 +65,14 @@ func NewClientOn(n Network, addr string) *Client {
 }
 
 func newClient(addr string, dial func(ctx context.Context, network, addr string) (net.Conn, error)) *Client {
-	c := &Client{addr: addr, http: &http.Client{Transport: &http.Transport{DialContext: dial, IdleConnTimeout: 30 * time.Second}}}
+	connect := func(ctx context.Context, network, addr string) (net.Conn, error) {
+		conn, err := dial(ctx, network, addr)
+		if err != nil {
+			return nil, err
+		}
+		return newAnsweringConn(conn), nil
+	}
+	c := &Client{addr: addr, http: &http.Client{Transport: &http.Transport{DialContext: connect, IdleConnTimeout: 30 * time.Second}}}
 	c.Manager = &Manager{Cluster: c, Reports: c, Data: nodeMover{c}}
 	return c
 }
