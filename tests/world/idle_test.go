@@ -2,6 +2,8 @@ package world
 
 import (
 	"fmt"
+	"runtime"
+	"runtime/debug"
 	"runtime/metrics"
 	"sync"
 	"testing"
@@ -31,6 +33,10 @@ func TestIdleNodesSleep(t *testing.T) {
 			t.Fatal(err)
 		}
 		time.Sleep(time.Minute)
+		// The garbage collector's goroutines would count too, and on a busy machine they can add
+		// more than half. GC returns only when the last sweep has ended.
+		defer debug.SetGCPercent(debug.SetGCPercent(-1))
+		runtime.GC()
 		before := runs()
 		time.Sleep(seconds * time.Second)
 		n := (runs() - before) / seconds / 3
