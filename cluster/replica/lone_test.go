@@ -1,6 +1,7 @@
 package replica
 
 import (
+	"context"
 	"log/slog"
 	"net"
 	"runtime"
@@ -64,7 +65,11 @@ func newLone(t *testing.T, nodes int, primary bool) *lone {
 	if !primary {
 		self = all[1-self.Node]
 	}
-	l.Engine = New(Config{Self: func() state.Member { return self }, Net: memnet.New().Host("self"), Store: func(state.GroupID) *objstore.Store { return l.first }, Leased: func() bool { return true },
+	unanswered := func(ctx context.Context, _ *state.Command) (state.Result, error) {
+		<-ctx.Done()
+		return state.Result{}, ctx.Err()
+	}
+	l.Engine = New(Config{Self: func() state.Member { return self }, Propose: unanswered, Net: memnet.New().Host("self"), Store: func(state.GroupID) *objstore.Store { return l.first }, Leased: func() bool { return true },
 		Stores: func() []*objstore.Store { return []*objstore.Store{l.first, l.second} }, Logger: slog.New(slog.DiscardHandler)})
 	t.Cleanup(func() {
 		l.Close()
