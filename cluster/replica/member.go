@@ -16,7 +16,7 @@ type member struct {
 	joiner     *joiner // not nil: it is being brought up to date
 	readyIn    uint64  // the term in which it became ready
 	stream
-	question question // to a suspected member
+	question question // to a member that is suspected, or owes entries in a takeover
 
 	mapIndex atomic.Uint64 // its map is known to have reached this (mapcheck.go)
 

@@ -50,3 +50,20 @@ func (l *leading) leadAgain(term uint64, b *wire.Batch) {
 		l.stir()
 	}
 }
+
+// askOwing begins the takeover again if a member's drive has failed since it told its position. It
+// would never acknowledge our entries, and only a takeover that asks for positions can skip it. A
+// member that has taken an entry and cannot write it says nothing, so we have to ask. mu is held.
+func (l *leading) askOwing(m *member, now time.Time, b *wire.Batch) {
+	invariant.Held(&l.mu)
+	if !m.suspected() && (m.owing.IsZero() || now.Sub(m.owing) < suspectInterval) {
+		return
+	}
+	l.askToSync(m, now, b, func(status wire.Status, b *wire.Batch) {
+		if status == wire.StatusFailed && l.takesOver() {
+			l.stepDown(b)
+			l.lead(b)
+			l.stir()
+		}
+	})
+}

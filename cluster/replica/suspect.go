@@ -45,30 +45,44 @@ func (l *leading) stalled() bool {
 	return false
 }
 
-// question is the last one to a suspected member.
+// question is the last one that askToSync has sent to a member.
 type question struct {
 	conn *wire.Conn
 	at   time.Time
 }
 
-// confirm asks a suspected member to make the group durable, as for a flush. A member that does so
-// can be reached, takes our term, and has a disk that works. mu is held.
+// confirm asks a suspected member whether it works again. mu is held.
 func (l *leading) confirm(m *member, now time.Time, b *wire.Batch) {
 	invariant.Held(&l.mu)
+	if !m.suspected() {
+		return
+	}
+	l.askToSync(m, now, b, func(status wire.Status, b *wire.Batch) {
+		if status == wire.StatusOK && l.serves() && m.suspected() {
+			l.confirmed(m, b)
+		}
+	})
+}
+
+// askToSync asks a member to make the group durable, as for a flush. A member that does so can be
+// reached, takes our term, and has a disk that works. answered is called with mu held, unless the
+// member has left or the set is about to change (R9). mu is held.
+func (l *leading) askToSync(m *member, now time.Time, b *wire.Batch, answered func(wire.Status, *wire.Batch)) {
+	invariant.Held(&l.mu)
 	conn := m.peer().current()
-	if !m.suspected() || l.change != nil || conn == nil || m.question.conn == conn && now.Sub(m.question.at) < suspectInterval {
+	if l.change != nil || conn == nil || m.question.conn == conn && now.Sub(m.question.at) < suspectInterval {
 		return
 	}
 	m.question = question{conn, now}
 	h := wire.Header{Kind: wire.KindSync, Group: uint32(l.id), Term: l.term, From: l.e.self().Inc, To: m.Inc}
 	m.peer().call(&h, nil, nil, nil, syncSilenceMax, func(a *wire.Frame, b *wire.Batch) {
-		if a == nil || a.Status != wire.StatusOK {
+		if a == nil {
 			return
 		}
 		l.mu.Lock()
 		defer l.mu.Unlock()
-		if l.serves() && l.change == nil && l.member(m.Member) == m && m.suspected() {
-			l.confirmed(m, b)
+		if l.change == nil && l.member(m.Member) == m {
+			answered(a.Status, b)
 		}
 	}, b)
 }

@@ -76,6 +76,7 @@ func (t *takingOver) tick(l *leading, now time.Time, b *wire.Batch) {
 		l.pump(m, b)
 		if t.equal {
 			l.watch(m, now)
+			l.askOwing(m, now, b)
 		}
 	}
 	t.step(l, b)

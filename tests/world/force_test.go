@@ -165,6 +165,7 @@ func (w *World) forceAndCompare(asked *Machine) {
 	if again, err := c.PreviewForce(w.Ctx, struct{}{}); err != nil || len(again.Groups) > 0 || !w.Served() {
 		t.Fatalf("after the force, all groups serve: %v; a second one is offered for %d (%v)", w.Served(), len(again.Groups), err)
 	}
+	w.Until(time.Minute, "the groups that needed no force serve too", w.takenOver)
 	vm := w.Program("reader").Disk("vm")
 	var older, gone uint64
 	got := make([]byte, 5*20000)
