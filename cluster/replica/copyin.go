@@ -355,6 +355,7 @@ func (g *group) syncEnd(c *wire.Conn, f *wire.Frame, b *wire.Batch) {
 	}
 	if err := g.local.store.Commit(); err != nil {
 		g.e.diskFailed(err)
+		g.deny(c, f, wire.StatusFailed, []byte(err.Error()), b)
 		return
 	}
 	if err := g.local.data.SetTermStarts(mergeTerms(m.Terms, g.local.data.TermStarts())); err != nil {
