@@ -301,6 +301,11 @@ func (t *takingOver) repaired(l *leading, m *member, err error, b *wire.Batch) {
 		delete(t.positions, m)
 		delete(t.asked, m)
 		m.live = false
+		// Only a person may be able to make room. The member leaves the set if that can do without
+		// it, and if we need none of its objects.
+		if errors.Is(err, errFullThere) && !l.local.data.Damaged() {
+			l.suspect(m)
+		}
 		return // tick asks it again
 	}
 	t.positions[m] = &takeover.Copy{Position: wire.Position{Last: wire.Number(l.local.data.Last())}}

@@ -1,6 +1,7 @@
 package world
 
 import (
+	"bytes"
 	"fmt"
 	"slices"
 	"sync"
@@ -8,8 +9,10 @@ import (
 	"testing"
 	"time"
 
+	"github.com/sheepdog-go/sheepdog/cluster/health"
 	"github.com/sheepdog-go/sheepdog/cluster/state"
 	"github.com/sheepdog-go/sheepdog/cluster/wire"
+	"github.com/sheepdog-go/sheepdog/objstore/vfs/simfs"
 )
 
 // TestR19DriveFailsDuringATakeover: a node is lost, so its groups have only min-copies members.
@@ -83,6 +86,89 @@ func failDriveInTakeover(t *testing.T, begin func(*World, *Machine), reached fun
 		disk.fillBeside("goats")()
 		disk.filled("goats", "after the takeover")
 	})
+}
+
+// TestR19DriveTroubleWhileAMemberIsMadeEqual: all nodes restart, and only one has kept the guest's
+// unflushed writes. It has to resync the others, and one of those cannot store what it is sent.
+func TestR19DriveTroubleWhileAMemberIsMadeEqual(t *testing.T) {
+	// Nodes sync a bulk of writes early, so only a few are sure to be lost. Those fit into the
+	// reserve of a full drive.
+	const few, many = 8 << 10, 256 << 10
+	fails := func(m *Machine) func() { return beginTrouble(Outage, []*Machine{m}, dataDrives...).End }
+	fills := func(m *Machine) func() {
+		m.FS().SetRoom(simfs.RoomNone)
+		return func() { m.FS().SetRoom(simfs.RoomFree) }
+	}
+	for _, c := range []struct {
+		name      string
+		minCopies int
+		bytes     int // unflushed, in each object
+		step      wire.Kind
+		trouble   func(*Machine) (end func())
+		waits     bool // until the trouble ends
+	}{
+		{"it fails at the start", 2, few, wire.KindSyncStart, fails, false},
+		{"it fails at the data", 2, few, wire.KindCopyData, fails, false},
+		{"it fails at the end", 2, few, wire.KindSyncEnd, fails, false},
+		{"it fails at the end, and the set cannot shrink", 3, few, wire.KindSyncEnd, fails, false},
+		{"it is full", 2, many, wire.KindActivate, fills, false},
+		{"it is full, and the set cannot shrink", 3, many, wire.KindActivate, fills, true},
+	} {
+		t.Run(c.name, func(t *testing.T) {
+			var victim atomic.Pointer[Machine]
+			var end atomic.Pointer[func()]
+			var begin sync.Once
+			intercept := func(m *Message) Fate {
+				v := victim.Load()
+				if v == nil || end.Load() != nil || m.To != v.Host || m.Kind != c.step || m.Answer {
+					return Arrives
+				}
+				begin.Do(func() {
+					time.AfterFunc(10*time.Millisecond, func() {
+						f := c.trouble(v)
+						end.Store(&f)
+					})
+				})
+				return Fate(20 * time.Millisecond)
+			}
+			Run(t, Options{Disks: 3, Groups: 32, MinCopies: c.minCopies, LoseUnsynced: true, Intercept: intercept}, func(t *testing.T, w *World) {
+				w.Create("alpha", 128<<20)
+				disk, unflushed := w.Program("guest").Disk("alpha"), bytes.Repeat([]byte("u"), c.bytes)
+				disk.fill("sheep")
+				for off := int64(1 << 20); off < disk.Size(); off += 4 << 20 {
+					if _, err := disk.WriteAt(unflushed, off); err != nil {
+						t.Fatal(err)
+					}
+				}
+				w.Machine(0).Pause()
+				w.Machine(2).Kill()
+				w.Kill(Power, w.Others(w.Machine(2))...)
+				victim.Store(w.Machine(1))
+				for _, m := range w.Machines() {
+					m.Start()
+				}
+				w.Until(time.Minute, "the trouble begins", func() bool { return end.Load() != nil })
+				if c.waits {
+					w.Until(time.Minute, "the status names the drive", func() bool { return w.finds(health.DriveFull) })
+				} else {
+					w.Until(10*time.Second, "all takeovers have ended", w.takenOver)
+				}
+				if c.minCopies == 2 { // otherwise reads wait behind the writes that are sent again (R17)
+					disk.filled("sheep", "during the trouble")
+				}
+				(*end.Load())()
+				w.Until(5*time.Minute, "the drives are back", w.drivesAreBack)
+				if err := disk.Flush(); err != nil {
+					t.Fatal(err)
+				}
+				w.Whole()
+				disk.filled("sheep", "after the trouble")
+				for off := int64(1 << 20); off < disk.Size(); off += 4 << 20 {
+					disk.Holds(unflushed, off, "after the flush")
+				}
+			})
+		})
+	}
 }
 
 // takenOver reports whether the primary of each group has finished its takeover.
