@@ -53,17 +53,25 @@ func (l *leading) leadAgain(term uint64, b *wire.Batch) {
 
 // askOwing begins the takeover again if a member's drive has failed since it told its position. It
 // would never acknowledge our entries, and only a takeover that asks for positions can skip it. A
-// member that has taken an entry and cannot write it says nothing, so we have to ask. mu is held.
+// member that has taken an entry and cannot write it says nothing, so we have to ask.
+//
+// A member that answers well is not silent, so watch does not replace its connection. What it still
+// owes is therefore sent once more on this one. mu is held.
 func (l *leading) askOwing(m *member, now time.Time, b *wire.Batch) {
 	invariant.Held(&l.mu)
 	if !m.suspected() && (m.owing.IsZero() || now.Sub(m.owing) < suspectInterval) {
 		return
 	}
 	l.askToSync(m, now, b, func(status wire.Status, b *wire.Batch) {
-		if status == wire.StatusFailed && l.takesOver() {
+		switch {
+		case !l.takesOver():
+		case status == wire.StatusFailed:
 			l.stepDown(b)
 			l.lead(b)
 			l.stir()
+		case status == wire.StatusOK:
+			m.sent = m.acked
+			l.pump(m, b)
 		}
 	})
 }
