@@ -41,9 +41,6 @@ func reasonIn(meta []byte) string {
 	return ": " + string(meta)
 }
 
-// errFullThere is ENOSPC on the drive of the node that was asked, and not on ours.
-var errFullThere = fmt.Errorf("%w", syscall.ENOSPC)
-
 // answer waits for the answer. A status other than OK is an error. nil: nothing was asked.
 func (q *asked) answer(ctx context.Context) (a wire.Frame, err error) {
 	if q == nil {
@@ -55,7 +52,7 @@ func (q *asked) answer(ctx context.Context) (a wire.Frame, err error) {
 		case f == nil:
 			return a, fmt.Errorf("%v: no connection to node %d, or it was lost", q.kind, q.p.node)
 		case f.Status == wire.StatusNoSpace:
-			err = fmt.Errorf("%v: node %d answered %w%s", q.kind, q.p.node, errFullThere, reasonIn(f.Meta))
+			err = fmt.Errorf("%v: node %d answered %w%s", q.kind, q.p.node, syscall.ENOSPC, reasonIn(f.Meta))
 		case f.Status != wire.StatusOK:
 			err = fmt.Errorf("%v: node %d answered %v%s", q.kind, q.p.node, f.Status, reasonIn(f.Meta))
 		}

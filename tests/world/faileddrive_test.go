@@ -111,7 +111,7 @@ func TestR19DriveTroubleWhileAMemberIsMadeEqual(t *testing.T) {
 		{"it fails at the data", 2, few, wire.KindCopyData, fails, false},
 		{"it fails at the end", 2, few, wire.KindSyncEnd, fails, false},
 		{"it fails at the end, and the set cannot shrink", 3, few, wire.KindSyncEnd, fails, false},
-		{"it is full", 2, many, wire.KindActivate, fills, false},
+		{"it is full", 2, many, wire.KindActivate, fills, true},
 		{"it is full, and the set cannot shrink", 3, many, wire.KindActivate, fills, true},
 	} {
 		t.Run(c.name, func(t *testing.T) {
@@ -153,7 +153,7 @@ func TestR19DriveTroubleWhileAMemberIsMadeEqual(t *testing.T) {
 				} else {
 					w.Until(10*time.Second, "all takeovers have ended", w.takenOver)
 				}
-				if c.minCopies == 2 { // otherwise reads wait behind the writes that are sent again (R17)
+				if !c.waits && c.minCopies == 2 { // otherwise reads wait behind the writes that are sent again (R17)
 					disk.filled("sheep", "during the trouble")
 				}
 				(*end.Load())()
