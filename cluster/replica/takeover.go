@@ -301,8 +301,8 @@ func (t *takingOver) repaired(l *leading, m *member, err error, b *wire.Batch) {
 		delete(t.positions, m)
 		delete(t.asked, m)
 		m.live = false
-		// It stays in the set even if its drive is full: it may have the only good copy of an object
-		// whose damage we have not met yet.
+		// It stays in the set even if its drive is full: it may have the only good copy of an
+		// object whose damage we have not met yet.
 		return // tick asks it again
 	}
 	t.positions[m] = &takeover.Copy{Position: wire.Position{Last: wire.Number(l.local.data.Last())}}

@@ -17,8 +17,8 @@ import (
 )
 
 // TestR19FullMemberHasTheOnlyGoodCopy: a group with two copies resumes, and its member has no room
-// for the resync. One object is damaged on the primary, which has not read it yet. If the group went
-// on without the member, nothing would prove later that the member's blocks are current.
+// for the resync. One object is damaged on the primary, which has not read it yet. If the group
+// went on without the member, nothing would prove later that the member's blocks are current.
 func TestR19FullMemberHasTheOnlyGoodCopy(t *testing.T) {
 	for name, o := range map[string]Options{"two servers and a witness": Pair(), "three servers": {Copies: 2}} {
 		t.Run(name, func(t *testing.T) {
