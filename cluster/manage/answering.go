@@ -3,6 +3,7 @@ package manage
 import (
 	"net"
 	"sync"
+	"time"
 )
 
 // answeringConn holds back what a server sends until the first request has begun. A node never
@@ -11,11 +12,17 @@ import (
 type answeringConn struct {
 	net.Conn
 	once  sync.Once
-	asked chan struct{} // closed by the first Write, or by Close
+	asked chan struct{} // closed by the first Write, by Close, or after requestWait
 }
 
-func newAnsweringConn(c net.Conn) *answeringConn {
-	return &answeringConn{Conn: c, asked: make(chan struct{})}
+// requestWait is how long a new connection waits for its request. If that was cancelled, net/http
+// keeps the connection for a later one, and has to see a proxy's "408 Request Timeout" to drop it.
+const requestWait = time.Second
+
+func newAnsweringConn(conn net.Conn) *answeringConn {
+	c := &answeringConn{Conn: conn, asked: make(chan struct{})}
+	time.AfterFunc(requestWait, c.release)
+	return c
 }
 
 // Read reports the end of an unused connection at once, so that no request is sent over it.

@@ -46,6 +46,7 @@ func TestOnlyDataWaitsForTheFirstRequest(t *testing.T) {
 	}{
 		"greeting, then a request":  {greet, greet},
 		"greeting, and no request":  {greet, hangUp},
+		"greeting, and never used":  {greet, func(net.Conn) { time.Sleep(time.Second) }},
 		"the server hangs up first": {hangUp, nil},
 	} {
 		synctest.Test(t, func(t *testing.T) {
