@@ -21,7 +21,7 @@ import (
 // failure of the repair says nothing of the other copies, so the request waits. mu is held.
 func (l *leading) repair(r *wire.Request, v *view, bad *objstore.BlockError) {
 	invariant.Held(&l.mu)
-	waits := l.awaitsFiles(bad)
+	waits := l.awaitsFiles(bad) || l.awaitsMissing()
 	if !waits { // otherwise the request comes again and again
 		l.e.log.Warn("a request found a bad block", "group", l.id, "error", bad,
 			"next", "run `sheep cluster check`; replace the drive if this repeats")
@@ -57,7 +57,7 @@ func (l *leading) repair(r *wire.Request, v *view, bad *objstore.BlockError) {
 		case errors.Is(err, errNoRoom):
 			r.Message = bad.Error()
 			l.refuse(r, wire.StatusNoSpace, &b)
-		case errors.Is(err, errNoCopy) && !waits && !l.awaitsOlder():
+		case errors.Is(err, errNoCopy) && !waits && !l.awaitsMissing() && !l.awaitsOlder():
 			l.e.log.Error("cannot repair a bad block", "group", l.id, "object", bad.Key.String(), "block", bad.Block, "error", err,
 				"next", "run `sheep cluster check`")
 			r.Message = bad.Error()
@@ -80,9 +80,20 @@ func (l *leading) awaitsFiles(bad *objstore.BlockError) bool {
 
 // expectsFiles is awaitsFiles for any lost object. mu is held.
 func (l *leading) expectsFiles() bool {
+	return l.serves() && (!l.local.store.Listed() || l.local.store.MissesMany()) && l.expectsCopy()
+}
+
+// expectsCopy reports whether a copy that is not in sync may return. mu is held.
+func (l *leading) expectsCopy() bool {
 	mayReturn := func(c state.OldCopy) bool { return c.Term > 0 && !l.e.agreed().Node(c.Node).Removed }
-	return l.serves() && (!l.local.store.Listed() || l.local.store.MissesMany()) &&
-		(l.namesGone || slices.ContainsFunc(l.agree.Old, mayReturn))
+	return l.namesGone || slices.ContainsFunc(l.agree.Old, mayReturn)
+}
+
+// awaitsMissing reports whether requests for bad blocks wait for a missing copy (R34). They do
+// while writes wait too (R10), so the same events end both waits. mu is held.
+func (l *leading) awaitsMissing() bool {
+	invariant.Held(&l.mu)
+	return l.low() && l.expectsCopy()
 }
 
 // olderWait is how long requests for lost blocks wait for the resync of an older copy. It is
