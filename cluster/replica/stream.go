@@ -141,7 +141,6 @@ func (g *group) refused(p *peer, c *wire.Conn, f *wire.Frame, b *wire.Batch) {
 		if m.peer() != p || m.conn != c {
 			continue
 		}
-		m.sent = m.acked // sent again by tick
 		switch f.Status {
 		case wire.StatusOldTerm, wire.StatusGap, wire.StatusBusy:
 		case wire.StatusBehind:
@@ -154,7 +153,18 @@ func (g *group) refused(p *peer, c *wire.Conn, f *wire.Frame, b *wire.Batch) {
 			g.e.log.sparsely("replicas refused entries", m.Node, g.id, fmt.Errorf("%v%s", f.Status, reasonIn(f.Meta)))
 			l.suspect(m)
 		}
+		if !l.asksFirst(m) {
+			m.sent = m.acked // sent again by tick
+		}
 	}
+}
+
+// asksFirst reports whether m gets refused entries again only after a good answer to askToSync. It
+// is suspected and cannot leave the set (R10), so it may refuse them for a long time. If each
+// refusal caused a resend, a slow link would fill up ahead of that question. mu is held.
+func (l *leading) asksFirst(m *member) bool {
+	invariant.Held(&l.mu)
+	return m.suspected() && len(l.agree.InSync) <= l.minCopies() && (l.serves() || l.takeover.equal)
 }
 
 // earlyResendsMax resends, with pauses that double from a millisecond, take about a tick.

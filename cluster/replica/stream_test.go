@@ -1,0 +1,82 @@
+package replica_test
+
+import (
+	"bytes"
+	"fmt"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"github.com/sheepdog-go/sheepdog/cluster/wire"
+	"github.com/sheepdog-go/sheepdog/objstore"
+	"github.com/sheepdog-go/sheepdog/tests/world"
+)
+
+// A member that cannot leave the set refuses entries because its drive has failed. On a slow link
+// the refusals arrive one by one, and must not each cause all entries to be sent again.
+func TestR10EntriesAreNotSentAgainToAFailedDrive(t *testing.T) {
+	for _, takeover := range []bool{false, true} {
+		t.Run(fmt.Sprint("in a takeover: ", takeover), func(t *testing.T) {
+			o := world.Options{Nodes: 3, Groups: 8, MinCopies: 3, Disks: 2}
+			if takeover {
+				o.MinCopies = 2
+			}
+			withOne(t, o, func(t *testing.T, r *one) { writeToFailedDrive(t, r, takeover) })
+		})
+	}
+}
+
+func writeToFailedDrive(t *testing.T, r *one, takeover bool) {
+	const writes, size = 32, 16 << 10
+	member, primary := r.others[0], r.primary
+	if err := member.Admin().RemoveDisk(r.Ctx, member.Dirs()[0]); err != nil {
+		t.Fatal(err)
+	}
+	r.Until(time.Minute, "one drive is left", func() bool { return len(member.Node().Stores()) == 1 })
+	trouble := world.NewTrouble(world.Outage, member.Dirs()[1])
+	var sent atomic.Int64
+	r.when(func(m *world.Message) world.Fate {
+		switch {
+		case m.To != member.Host || m.Kind != wire.KindAppend || m.Answer || len(m.Data) == 0:
+		case takeover && m.From == primary.Host:
+			return world.Lost
+		case sent.Add(int64(len(m.Data))) == int64(len(m.Data)):
+			member.Disturb(trouble.Call)
+			member.Node().Stores()[0].SetMeta("probe", []byte("fails"))
+			r.Net.Slow(member.Host, 200<<10)
+		}
+		return world.Arrives
+	})
+	data, results := bytes.Repeat([]byte("tail"), size/4), make(chan error, writes)
+	for i := range int64(writes) {
+		go func() {
+			_, err := r.disk.WriteAt(data, r.off(i*size/objstore.BlockSize))
+			results <- err
+		}()
+	}
+	if r.Pass(100 * time.Millisecond); takeover {
+		primary.Kill()
+	}
+	r.Pass(20 * time.Second)
+	most := int64(3 * writes * size)
+	if !takeover { // a change of the map ends the suspicion until the member reports its drive again
+		most *= 3
+	}
+	if n := sent.Load(); n < 2*size || n > most {
+		t.Errorf("the member was sent %d bytes for writes of %d", n, writes*size)
+	}
+
+	trouble.End()
+	r.Until(10*time.Minute, "the writes are answered", func() bool { return len(results) == writes })
+	for range writes {
+		if err := <-results; err != nil {
+			t.Error(err)
+		}
+	}
+	r.Net.HealAll()
+	if takeover {
+		primary.Start()
+	}
+	r.disk.Holds(bytes.Repeat(data, writes), r.off(0), "after the drive's return")
+	r.Whole()
+}
