@@ -4,11 +4,13 @@ import (
 	"bytes"
 	"errors"
 	"fmt"
+	"slices"
 	"syscall"
 	"testing"
 	"time"
 
 	"github.com/sheepdog-go/sheepdog/cluster/state"
+	"github.com/sheepdog-go/sheepdog/objstore"
 	"github.com/sheepdog-go/sheepdog/tests/world"
 )
 
@@ -17,15 +19,15 @@ var absences = map[string]func(p *pair) (end func()){
 	"it stops":        func(p *pair) func() { p.a.Stop(); return p.a.Start },
 	"it is killed":    func(p *pair) func() { p.a.Kill(); return p.a.Start },
 	"it loses power":  func(p *pair) func() { p.a.CutPower(); return p.a.Start },
-	"its drive fails": (*pair).outage,
+	"its drive fails": func(p *pair) func() { return outage(p.a) },
 	"its drive fails, and a takeover follows": func(p *pair) func() {
-		end := p.outage()
+		end := outage(p.a)
 		p.b.Kill()
 		p.b.Start()
 		return end
 	},
 	"its drive fails, and it restarts": func(p *pair) func() {
-		end := p.outage()
+		end := outage(p.a)
 		p.Pass(10 * time.Second)
 		p.a.Kill()
 		p.a.Start()
@@ -33,21 +35,27 @@ var absences = map[string]func(p *pair) (end func()){
 	},
 }
 
-// outage has the only data drive of a fail.
-func (p *pair) outage() (end func()) {
-	trouble := world.NewTrouble(world.Outage, p.a.Dirs()[1])
-	p.a.Disturb(trouble.Call)
-	p.a.Node().Stores()[0].SetMeta("probe", []byte("fails"))
+// keepOneDrive moves a machine's data out of its first directory.
+func keepOneDrive(w *world.World, m *world.Machine) {
+	w.T.Helper()
+	if err := m.Admin().RemoveDisk(w.Ctx, m.Dirs()[0]); err != nil {
+		w.T.Fatal(err)
+	}
+	w.Until(time.Minute, "one drive is left", func() bool { return len(m.Node().Stores()) == 1 })
+}
+
+// outage has that drive fail, and its node notice.
+func outage(m *world.Machine) (end func()) {
+	trouble := world.NewTrouble(world.Outage, m.Dirs()[1])
+	m.Disturb(trouble.Call)
+	m.Node().Stores()[0].SetMeta("probe", []byte("fails"))
 	return trouble.End
 }
 
 // withStrictPair has a pair whose writes need both copies. a has only one data drive.
 func withStrictPair(t *testing.T, aLeads bool, f func(t *testing.T, p *pair)) {
 	withPair(t, world.Options{MinCopies: 2}, aLeads, func(t *testing.T, p *pair) {
-		if err := p.a.Admin().RemoveDisk(p.Ctx, p.a.Dirs()[0]); err != nil {
-			t.Fatal(err)
-		}
-		p.Until(time.Minute, "one drive is left", func() bool { return len(p.a.Node().Stores()) == 1 })
+		keepOneDrive(p.World, p.a)
 		p.complete()
 		f(t, p)
 	})
@@ -124,4 +132,41 @@ func TestR34ReadFailsWhenTheMissingCopyIsNotAwaited(t *testing.T) {
 			})
 		})
 	}
+}
+
+// All three copies fail. The primary is lost, the next one has lost the tables of an object, and
+// the third loses its drive for a while, and its last write with its power. Nothing shows which of
+// its blocks are current, so they are set aside, and a person can recover them.
+func TestR34FlushedBlocksOutlastFaultsOfAllCopies(t *testing.T) {
+	o := world.Options{Nodes: 3, Groups: 8, Disks: 2, LoseUnsynced: true, Setup: cold}
+	scrubbedWith(t, o, func(t *testing.T, r *one, want []byte) {
+		heir, member := r.others[0], r.others[1]
+		keepOneDrive(r.World, heir)
+		keepOneDrive(r.World, member)
+		_, err := r.disk.WriteAt(fill(1), int64(r.sibling())*objstore.ObjectSize)
+		if err = errors.Join(err, r.disk.Flush()); err != nil {
+			t.Fatal(err)
+		}
+		r.write(100, 2)
+		r.checkpoint(heir)
+		r.lookAt(heir)
+		for side := range int64(2) {
+			flip(r.World, heir, r.file(heir), tableAt+side*3*objstore.BlockSize+200)
+		}
+		end := outage(member)
+		r.primary.Kill()
+		r.Pass(10 * time.Second)
+		member.CutPower()
+		end()
+		member.Start()
+		r.Until(10*time.Minute, "the member has been resynced", func() bool {
+			return slices.Contains(r.group().InSync, member.Node().Self()) && r.AllServe(heir, member)
+		})
+		if len(r.lost(want)) == 0 {
+			t.Fatal("no block is bad")
+		}
+		heir.RecoverAside(r.disk)
+		r.disk.Holds(want, r.off(0), "after the recovery")
+		r.primary.Start()
+	})
 }

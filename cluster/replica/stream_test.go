@@ -29,10 +29,7 @@ func TestR10EntriesAreNotSentAgainToAFailedDrive(t *testing.T) {
 func writeToFailedDrive(t *testing.T, r *one, takeover bool) {
 	const writes, size = 32, 16 << 10
 	member, primary := r.others[0], r.primary
-	if err := member.Admin().RemoveDisk(r.Ctx, member.Dirs()[0]); err != nil {
-		t.Fatal(err)
-	}
-	r.Until(time.Minute, "one drive is left", func() bool { return len(member.Node().Stores()) == 1 })
+	keepOneDrive(r.World, member)
 	trouble := world.NewTrouble(world.Outage, member.Dirs()[1])
 	var sent atomic.Int64
 	r.when(func(m *world.Message) world.Fate {
