@@ -155,6 +155,9 @@ func (l *leading) setMembers() {
 			x.joiner.end()
 			x.joiner = nil
 		}
+		if x.suspected() { // it is not asked any more, and may have refused entries (asksFirst)
+			x.sent = x.acked
+		}
 		x.membership = inSync
 		list = append(list, x)
 	}

@@ -7,6 +7,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/sheepdog-go/sheepdog/cluster/state"
 	"github.com/sheepdog-go/sheepdog/cluster/wire"
 	"github.com/sheepdog-go/sheepdog/objstore"
 	"github.com/sheepdog-go/sheepdog/tests/world"
@@ -76,4 +77,27 @@ func writeToFailedDrive(t *testing.T, r *one, takeover bool) {
 	}
 	r.disk.Holds(bytes.Repeat(data, writes), r.off(0), "after the drive's return")
 	r.Whole()
+}
+
+// A change of the map ends the suspicion of such a member, so nothing asks it to sync any more. Its
+// entries must be sent again at once, or writes would wait for a timeout.
+func TestR10RefusedEntriesAreSentAgainWhenTheMapChanges(t *testing.T) {
+	withOne(t, world.Options{Nodes: 3, Groups: 8, MinCopies: 3}, func(t *testing.T, r *one) {
+		r.when(func(m *world.Message) world.Fate {
+			if m.To == r.others[0].Host && !m.Answer && (m.Kind == wire.KindAppend || m.Kind == wire.KindSync) {
+				return m.Refuse(wire.StatusNoSpace)
+			}
+			return world.Arrives
+		})
+		written := r.writing(1, 2)
+		if answered(written, 3*time.Second) {
+			t.Fatal("the write did not wait for the member")
+		}
+		r.Propose(&state.Command{Set: &state.Set{Key: "min-copies", Value: "2"}})
+		if !answered(written, 500*time.Millisecond) {
+			t.Error("the write still waits")
+		}
+		r.when(nil)
+		r.Whole()
+	})
 }
