@@ -5,11 +5,13 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"sync/atomic"
 	"syscall"
 	"testing"
 	"time"
 
 	"github.com/sheepdog-go/sheepdog/cluster/state"
+	"github.com/sheepdog-go/sheepdog/cluster/wire"
 	"github.com/sheepdog-go/sheepdog/objstore"
 	"github.com/sheepdog-go/sheepdog/tests/world"
 )
@@ -107,6 +109,52 @@ func TestR34ReadWaitsForAMissingCopy(t *testing.T) {
 			}
 		}
 	}
+}
+
+// A read that waits does not strain the drive with the last copy, and ends as soon as a copy can
+// repair its block, also if the group still has too few.
+func TestR34WaitingReadLeavesTheDriveAlone(t *testing.T) {
+	scrubbedWith(t, world.Options{Nodes: 5, Groups: 32, MinCopies: 3}, func(t *testing.T, r *one, want []byte) {
+		r.when(func(m *world.Message) world.Fate { // no other node may replace a member
+			if m.Kind == wire.KindSyncStart && !m.Answer && m.To != r.others[0].Host {
+				return m.Refuse(wire.StatusBusy)
+			}
+			return world.Arrives
+		})
+		if err := r.disk.Flush(); err != nil {
+			t.Fatal(err)
+		}
+		r.Kill(world.Kill, r.others...)
+		r.Pass(10 * time.Second)
+		r.rot(r.primary)
+		var reads atomic.Int64
+		file := r.file(r.primary)
+		r.primary.Disturb(func(op, name string) error {
+			if op == "read" && name == file {
+				reads.Add(1)
+			}
+			return nil
+		})
+		got, result := make([]byte, len(want)), make(chan error, 1)
+		go func() {
+			_, err := r.disk.ReadAt(got, r.off(0))
+			result <- err
+		}()
+		r.Pass(10 * time.Second)
+		first := reads.Load()
+		r.Pass(20 * time.Second)
+		if n := reads.Load(); first == 0 || n != first || len(result) > 0 {
+			t.Fatalf("the drive was read %d times, and %d times more; %d answers", first, n-first, len(result))
+		}
+		r.others[0].Start()
+		r.Until(time.Minute, "the read is answered", func() bool { return len(result) > 0 })
+		if err := <-result; err != nil || !bytes.Equal(got, want) {
+			t.Errorf("the read failed, or is wrong: %v", err)
+		}
+		r.when(nil)
+		r.others[1].Start()
+		r.Whole()
+	})
 }
 
 // The decision that lets writes continue without the missing copy also ends the wait of reads.

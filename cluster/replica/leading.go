@@ -27,9 +27,10 @@ type leading struct {
 	askedSkipped time.Time // when skipped members were asked last (skipped.go)
 
 	waiting
-	hold    hold                 // of writes, for drives that do not keep up (pressure.go)
-	pauses  map[objstore.Key]int // of writes to objects (pause.go)
-	repairs repairs
+	hold     hold                 // of writes, for drives that do not keep up (pressure.go)
+	pauses   map[objstore.Key]int // of writes to objects (pause.go)
+	repairs  repairs
+	badReads badReads
 	// olderSince is when a request first waited for an older copy to repair its block.
 	olderSince time.Time
 	repaired   uint64            // the last entry that repaired a block

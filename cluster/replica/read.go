@@ -37,6 +37,10 @@ func (l *leading) read(r *wire.Request, v *view, b *wire.Batch) {
 		l.answerWithMark(r, b)
 		return
 	}
+	if l.isBadRead(r) {
+		l.refuse(r, wire.StatusBehind, b)
+		return
+	}
 	first, count := blocksOf(&r.IO)
 	if lsn := l.unreadable(objstore.Key(r.IO.Key), first, count, 0); lsn != 0 {
 		l.parkRead(r, lsn, b)

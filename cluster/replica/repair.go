@@ -27,6 +27,7 @@ func (l *leading) repair(r *wire.Request, v *view, bad *objstore.BlockError) {
 			"next", "run `sheep cluster check`; replace the drive if this repeats")
 	}
 	l.fetch(r)
+	began := l.standing()
 	l.e.wg.Go(func() {
 		l.e.readers <- struct{}{}
 		err := l.heal(bad)
@@ -64,6 +65,10 @@ func (l *leading) repair(r *wire.Request, v *view, bad *objstore.BlockError) {
 			l.refuse(r, wire.StatusBad, &b)
 		default:
 			l.e.log.sparsely("bad blocks are waiting for repair", l.node(), l.id, err)
+			// A lost object can be replaced without an entry, so nothing would end that note.
+			if errors.Is(err, errNoCopy) && !errors.Is(bad, objstore.ErrDamaged) {
+				l.noteBadRead(r, began)
+			}
 			l.refuse(r, wire.StatusBehind, &b)
 		}
 		l.mu.Unlock()
@@ -87,13 +92,6 @@ func (l *leading) expectsFiles() bool {
 func (l *leading) expectsCopy() bool {
 	mayReturn := func(c state.OldCopy) bool { return c.Term > 0 && !l.e.agreed().Node(c.Node).Removed }
 	return l.namesGone || slices.ContainsFunc(l.agree.Old, mayReturn)
-}
-
-// awaitsMissing reports whether requests for bad blocks wait for a missing copy (R34). They do
-// while writes wait too (R10), so the same events end both waits. mu is held.
-func (l *leading) awaitsMissing() bool {
-	invariant.Held(&l.mu)
-	return l.low() && l.expectsCopy()
 }
 
 // olderWait is how long requests for lost blocks wait for the resync of an older copy. It is
