@@ -111,9 +111,9 @@ func TestR34ReadWaitsForAMissingCopy(t *testing.T) {
 	}
 }
 
-// A read that waits does not strain the drive with the last copy, and ends as soon as a copy can
-// repair its block, also if the group still has too few.
-func TestR34WaitingReadLeavesTheDriveAlone(t *testing.T) {
+// A read that waits rarely goes to the drive with the last copy. It ends when a copy can repair its
+// block, also if the group still has too few.
+func TestR34WaitingReadSparesTheDrive(t *testing.T) {
 	scrubbedWith(t, world.Options{Nodes: 5, Groups: 32, MinCopies: 3}, func(t *testing.T, r *one, want []byte) {
 		r.when(func(m *world.Message) world.Fate { // no other node may replace a member
 			if m.Kind == wire.KindSyncStart && !m.Answer && m.To != r.others[0].Host {
@@ -140,20 +140,44 @@ func TestR34WaitingReadLeavesTheDriveAlone(t *testing.T) {
 			_, err := r.disk.ReadAt(got, r.off(0))
 			result <- err
 		}()
-		r.Pass(10 * time.Second)
+		r.Pass(500 * time.Millisecond)
 		first := reads.Load()
-		r.Pass(20 * time.Second)
-		if n := reads.Load(); first == 0 || n != first || len(result) > 0 {
-			t.Fatalf("the drive was read %d times, and %d times more; %d answers", first, n-first, len(result))
+		r.Pass(time.Minute)
+		if n := reads.Load(); first == 0 || n > 8*first || len(result) > 0 {
+			t.Fatalf("the first try read the drive %d times, and all tries %d times; %d answers", first, n, len(result))
 		}
 		r.others[0].Start()
-		r.Until(time.Minute, "the read is answered", func() bool { return len(result) > 0 })
+		r.Until(3*time.Minute, "the read is answered", func() bool { return len(result) > 0 })
 		if err := <-result; err != nil || !bytes.Equal(got, want) {
 			t.Errorf("the read failed, or is wrong: %v", err)
 		}
 		r.when(nil)
 		r.others[1].Start()
 		r.Whole()
+	})
+}
+
+// An error of the drive that passes ends the wait, although the missing copy does not return.
+func TestR34WaitingReadOutlastsAPassingError(t *testing.T) {
+	withStrictPair(t, false, func(t *testing.T, p *pair) {
+		p.a.Kill()
+		p.Pass(10 * time.Second)
+		p.holds(1, twin(2))
+		file, _ := find(p.b, twin(1))
+		end := time.Now().Add(3 * time.Second)
+		p.b.Disturb(func(op, name string) error {
+			if op == "read" && name == file && time.Now().Before(end) {
+				return syscall.EIO
+			}
+			return nil
+		})
+		read := p.reading()
+		waited := p.Until(10*time.Second, "the read is answered", func() bool { return len(read) > 0 })
+		if err := <-read; err != nil || waited < 3*time.Second {
+			t.Errorf("the read returned %v after %v; want data when the errors have ended", err, waited)
+		}
+		p.a.Start()
+		p.Whole()
 	})
 }
 

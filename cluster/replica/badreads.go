@@ -1,18 +1,28 @@
 package replica
 
 import (
+	"time"
+
 	"github.com/sheepdog-go/sheepdog/cluster/wire"
 	"github.com/sheepdog-go/sheepdog/internal/invariant"
-	"github.com/sheepdog-go/sheepdog/objstore"
 )
 
 // While writes wait for a missing copy (R10), a read of a bad block waits for it too (R34), so its
-// client sends it again and again. A drive can take seconds to fail on a bad sector, and this one
-// may have the group's last copy. The primary therefore remembers such reads, and tries them again
-// only when the group has another set or another entry.
+// client sends it twice a second. A drive can take seconds to fail on a bad sector, and this one
+// may have the group's last copy. The primary therefore pauses between its tries. It does not give
+// them up, because the drive's error may pass, or an older copy may return.
 
-// badReads has the reads that no in-sync replica could serve, and when their last try began.
-type badReads map[readID]objstore.Number
+// Each pause is as long as the read has waited so far, within these limits.
+const (
+	badReadPauseMin = time.Second
+	badReadPauseMax = 2 * time.Minute
+)
+
+// badReads has the reads that no in-sync replica could serve.
+type badReads map[readID]badRead
+
+// badRead says when a read first failed, and when its next try is due.
+type badRead struct{ since, next time.Time }
 
 // readID is equal for all tries of a read.
 type readID struct {
@@ -30,27 +40,28 @@ func (l *leading) awaitsMissing() bool {
 	return l.low() && l.expectsCopy()
 }
 
-// standing changes with the set, and with each entry, such as a repair. mu is held.
-func (l *leading) standing() objstore.Number {
-	return objstore.Number{Term: l.term, LSN: l.log.last}
-}
-
-// noteBadRead remembers a request if it is a read that waits for a missing copy. mu is held.
-func (l *leading) noteBadRead(r *wire.Request, began objstore.Number) {
+// noteBadRead begins a pause if a request is a read that waits for a missing copy. mu is held.
+func (l *leading) noteBadRead(r *wire.Request) {
 	if r.Kind != wire.KindRead || !l.awaitsMissing() {
 		return
 	}
 	if l.badReads == nil {
 		l.badReads = badReads{}
 	}
-	l.badReads[readIDOf(r)] = began
+	now := time.Now()
+	x, known := l.badReads[readIDOf(r)]
+	if !known {
+		x.since = now
+	}
+	x.next = now.Add(min(max(now.Sub(x.since), badReadPauseMin), badReadPauseMax))
+	l.badReads[readIDOf(r)] = x
 }
 
-// isBadRead reports whether a read has to wait without another try. mu is held.
-func (l *leading) isBadRead(r *wire.Request) bool {
+// pausesRead reports whether the next try of a read is not due yet. mu is held.
+func (l *leading) pausesRead(r *wire.Request) bool {
 	if l.badReads == nil || !l.awaitsMissing() {
 		l.badReads = nil
 		return false
 	}
-	return l.badReads[readIDOf(r)] == l.standing()
+	return time.Now().Before(l.badReads[readIDOf(r)].next)
 }

@@ -37,7 +37,7 @@ func (l *leading) read(r *wire.Request, v *view, b *wire.Batch) {
 		l.answerWithMark(r, b)
 		return
 	}
-	if l.isBadRead(r) {
+	if l.pausesRead(r) {
 		l.refuse(r, wire.StatusBehind, b)
 		return
 	}

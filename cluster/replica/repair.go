@@ -27,7 +27,6 @@ func (l *leading) repair(r *wire.Request, v *view, bad *objstore.BlockError) {
 			"next", "run `sheep cluster check`; replace the drive if this repeats")
 	}
 	l.fetch(r)
-	began := l.standing()
 	l.e.wg.Go(func() {
 		l.e.readers <- struct{}{}
 		err := l.heal(bad)
@@ -65,9 +64,9 @@ func (l *leading) repair(r *wire.Request, v *view, bad *objstore.BlockError) {
 			l.refuse(r, wire.StatusBad, &b)
 		default:
 			l.e.log.sparsely("bad blocks are waiting for repair", l.node(), l.id, err)
-			// A lost object can be replaced without an entry, so nothing would end that note.
+			// The store remembers lost tables, so those tries do not strain the drive.
 			if errors.Is(err, errNoCopy) && !errors.Is(bad, objstore.ErrDamaged) {
-				l.noteBadRead(r, began)
+				l.noteBadRead(r)
 			}
 			l.refuse(r, wire.StatusBehind, &b)
 		}
