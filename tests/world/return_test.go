@@ -186,9 +186,10 @@ func TestInterruptedFormat(t *testing.T) {
 				}
 				first := w.Machine(0)
 				var steps atomic.Int32
+				var dead atomic.Bool // its daemon has closed its files too
 				first.Disturb(func(op, name string) error {
 					if int(steps.Add(1)) == step {
-						go first.Kill()
+						go func() { first.Kill(); dead.Store(true) }()
 						return syscall.EIO
 					}
 					return nil
@@ -203,7 +204,7 @@ func TestInterruptedFormat(t *testing.T) {
 				if err == nil {
 					return
 				}
-				w.Until(time.Minute, "it is dead", func() bool { return first.Node() == nil })
+				w.Until(time.Minute, "it is dead", dead.Load)
 				// it came as far as raft's first term
 				if n, _ := first.raft.Store.LastIndex(); n == 0 && step%2 == 1 {
 					first.raft.Store.SetUint64([]byte("CurrentTerm"), 1)
