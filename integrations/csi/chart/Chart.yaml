@@ -2,6 +2,6 @@ apiVersion: v2
 name: sheep-csi
 description: Sheepdog, a replicated block store, and its CSI driver
 home: https://github.com/sheepdog-go/sheepdog
-version: 0.11.1-dev
-appVersion: 0.11.1-dev
+version: 0.11.1
+appVersion: 0.11.1
 kubeVersion: ">=1.34.0-0"
