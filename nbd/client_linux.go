@@ -10,6 +10,8 @@ import (
 	"strings"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/sheepdog-go/sheepdog/internal/procfs"
 )
 
 // processBehind is the process that made the other end of a socket, if it is on this machine. It is
@@ -26,11 +28,11 @@ func processBehind(nc net.Conn) int {
 			return 0
 		}
 		if inode, user := socketInode(client, server); inode != "" {
-			search := socketSearch{proc: "/proc", link: "socket:[" + inode + "]"}
+			skip := 0
 			if user != strconv.Itoa(os.Geteuid()) { // it may be out of sight: do not search our files in vain
-				search.skip = os.Getpid()
+				skip = os.Getpid()
 			}
-			return search.holder()
+			return procfs.Holder(inode, skip)
 		}
 	}
 	return 0

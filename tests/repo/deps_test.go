@@ -16,7 +16,7 @@ import (
 const module = "github.com/sheepdog-go/sheepdog/"
 
 // helpers may be imported by every package but those of the cluster map, which are pure.
-var helpers = []string{"internal/connlimit", "internal/durable", "internal/invariant", "internal/load", "internal/logsink", "internal/mounttable", "internal/pki", "internal/program", "internal/units", "internal/wait"}
+var helpers = []string{"internal/connlimit", "internal/durable", "internal/invariant", "internal/load", "internal/logsink", "internal/mounttable", "internal/pki", "internal/procfs", "internal/program", "internal/units", "internal/wait"}
 
 // floors says which packages of ours a package may import; a name stands for what is below it too.
 // Imports point down only: nbd knows nothing of clusters, cluster nothing of VDIs, objstore of
@@ -89,6 +89,7 @@ var floors = []struct {
 	{"internal/logsink", nil},
 	{"internal/mounttable", nil},
 	{"internal/pki", nil},
+	{"internal/procfs", nil},
 	{"internal/program", nil},
 	{"internal/units", nil},
 	{"internal/wait", nil},

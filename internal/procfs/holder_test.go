@@ -1,4 +1,4 @@
-package nbd
+package procfs
 
 import (
 	"fmt"

@@ -1,4 +1,5 @@
-package nbd
+// Package procfs finds processes in Linux's /proc.
+package procfs
 
 import (
 	"os"
@@ -11,6 +12,15 @@ import (
 // A client has few open files, and a new socket gets the lowest free number. A node or a database
 // may have a hundred thousand.
 const firstFiles = 256
+
+// Holder returns a process that has the socket with an inode open, or 0 if it sees none. It does not
+// search the process skip, which may be 0.
+func Holder(inode string, skip int) int {
+	return (&socketSearch{proc: "/proc", link: "socket:[" + inode + "]", skip: skip}).holder()
+}
+
+// Processes lists the processes that this one can see, the newest first.
+func Processes() []int { return (&socketSearch{proc: "/proc"}).newestFirst() }
 
 // socketSearch finds a process that has a socket open. The kernel has no index for that, so it
 // looks at the open files of processes, in the order in which they are likely to have the socket.
