@@ -53,7 +53,8 @@ type Trust struct {
 	Rotations []Rotation `json:"rotations,omitempty" level:"3"` // completed, oldest first
 	Abandoned [][]byte   `json:"abandoned,omitempty" level:"3"` // announced, and replaced before a switch
 	Issued    []Issued   `json:"issued,omitempty" level:"3"`
-	// Loopback is "" in a cluster that was not secure and at level 3 from its start. That is open.
+	// Loopback is "" before the step require, and if a release up to 0.11 took that step or the
+	// cluster was below level 3. That is open.
 	Loopback Loopback `json:"loopback,omitempty" level:"3"`
 	// HostKey is the origin of the secrets of NVMe hosts (hostsecrets.go).
 	HostKey HostKey `json:"hostKey,omitzero" level:"4"`

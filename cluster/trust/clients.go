@@ -84,7 +84,7 @@ func (m *Member) SetLoopback(ctx context.Context, open, force bool) error {
 		}
 	}
 	if slices.Sort(used); len(used) > 0 && !force {
-		return refuse(state.Busy, "local users without credentials have VDIs open (%.1000s): move them to a unix socket, or use -f to disconnect them",
+		return refuse(state.Busy, "local users without credentials have VDIs open (%.1000s): move them to a unix socket, or use -f to disconnect them; `sheep cluster secure --loopback open` admits all local users",
 			strings.Join(slices.Compact(used), ", "))
 	}
 	return m.propose(ctx, state.TrustChange{Loopback: state.LoopbackClosed})

@@ -65,7 +65,18 @@ func (m *Member) Step(ctx context.Context, to state.Security, pair *AuthorityPai
 			return err
 		}
 	}
+	if to == state.RequireTLS && m.loopbackUndecided() {
+		if err := m.SetLoopback(ctx, false, force); err != nil {
+			return err
+		}
+	}
 	return m.propose(ctx, state.TrustChange{Mode: to})
+}
+
+// loopbackUndecided says that the step RequireTLS is possible, and has to close the NBD ports on
+// loopback: no administrator has opened or closed them.
+func (m *Member) loopbackUndecided() bool {
+	return m.Mode() >= state.PreferTLS && m.Trust().Loopback == "" && m.cfg.Node.Map().AtLevel(3)
 }
 
 // awaitReady returns nil once no node and no client would be cut off by a step.

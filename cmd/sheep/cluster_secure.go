@@ -19,7 +19,7 @@ import (
 )
 
 const secureHelp = "An open cluster is secured in three steps, while it keeps serving. At accept, the nodes get certificates and also accept TLS. " +
-	"At prefer, they use TLS between each other and encrypt gossip. At require, every client needs credentials."
+	"At prefer, they use TLS between each other and encrypt gossip. At require, every client needs credentials, and the NBD ports on loopback close to local users."
 
 func authorityFlag() cli.Flag {
 	return &cli.StringFlag{Name: "authority", DefaultText: "a new one", Usage: "use the certificate authority that sheep tls init created in `DIR`"}
