@@ -118,7 +118,7 @@ func (g *Gate) Rights(m *state.Map, c *Caller) (Rights, error) {
 	case c.Via == "nbd":
 		return unknown("this cluster is secure: use TLS with a certificate from `sheep access certificate`")
 	}
-	return unknown("this cluster is secure: run as root on a running node, or supply a token (SHEEP_TOKEN, or a bearer token over https)")
+	return unknown("this cluster is secure: run as root on a running node (not in a container), or supply a token (SHEEP_TOKEN, or a bearer token over https)")
 }
 
 func (g *Gate) userRights(m *state.Map, c *Caller) (Rights, error) {

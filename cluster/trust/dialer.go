@@ -1,6 +1,7 @@
 package trust
 
 import (
+	"cmp"
 	"context"
 	"crypto/tls"
 	"crypto/x509"
@@ -33,6 +34,8 @@ type DialerConfig struct {
 	Home []string
 	// Spare are credentials from Member.RootCredentials, for the case that this node gives none.
 	Spare *Credentials
+	// Own keeps the Dialer from taking another user's listener for that node. It may be nil.
+	Own *OwnNode
 
 	Net wire.Network // TCP
 }
@@ -52,6 +55,7 @@ type Dialer struct {
 	local  *tls.Certificate // root's
 	home   string           // uuid of the node that vouches for local
 	spare  bool             // local and trust were saved earlier, and no map has confirmed them
+	saved  *state.Trust     // the list from the node's private files; nil: none was read
 }
 
 // NewDialer sends nothing yet.
@@ -61,6 +65,7 @@ func NewDialer(cfg DialerConfig) *Dialer {
 	}
 	d := &Dialer{cfg: cfg, asked: map[string]time.Time{}}
 	d.spare = d.useSaved(cfg.Spare)
+	d.saved = d.trust
 	return d
 }
 
@@ -95,9 +100,15 @@ func (d *Dialer) Dial(addr string, timeout time.Duration) (net.Conn, error) {
 			}
 		}
 	case cfg != nil:
-		c, err = meetNode(nc, end, cfg)
+		if c, err = meetNode(nc, end, cfg); err != nil {
+			err = cmp.Or(d.cfg.Own.check(nc), err)
+		}
 		if errors.Is(err, errNoTLS) && d.leaveHome(addr, nc.RemoteAddr().String()) {
-			return d.cfg.Net.Dial(addr, timeout)
+			return d.dialPlain(addr, timeout)
+		}
+	default:
+		if err = d.cfg.Own.check(nc); err != nil {
+			nc.Close()
 		}
 	}
 	if err != nil {
@@ -106,6 +117,19 @@ func (d *Dialer) Dial(addr string, timeout time.Duration) (net.Conn, error) {
 	d.open.add(c)
 	d.judge(c) // Follow may have come too early for it
 	return c.Conn, nil
+}
+
+// dialPlain connects without TLS.
+func (d *Dialer) dialPlain(addr string, timeout time.Duration) (net.Conn, error) {
+	nc, err := d.cfg.Net.Dial(addr, timeout)
+	if err != nil {
+		return nil, err
+	}
+	if err := d.cfg.Own.check(nc); err != nil {
+		nc.Close()
+		return nil, err
+	}
+	return nc, nil
 }
 
 // nodeConfig is how the client shakes hands with a node now; nil: it does not.
@@ -216,7 +240,7 @@ func (d *Dialer) askHome(timeout time.Duration, addrs ...string) {
 	}
 }
 
-// askLocal believes whoever listens at an address of this machine.
+// askLocal requests root's certificate and the list from a listener on this machine.
 func (d *Dialer) askLocal(ctx context.Context, addr string, timeout time.Duration) error {
 	key, err := pki.NewKey()
 	if err != nil {
@@ -227,6 +251,11 @@ func (d *Dialer) askLocal(ctx context.Context, addr string, timeout time.Duratio
 		return err
 	}
 	defer x.Close()
+	if !d.isSaved(x.peer) {
+		if err := d.cfg.Own.check(x.TLSConn); err != nil {
+			return err
+		}
+	}
 	claim, err := net.Listen("unix", claimName(key.Public()))
 	if err != nil {
 		return err
@@ -248,6 +277,13 @@ func (d *Dialer) askLocal(ctx context.Context, addr string, timeout time.Duratio
 		d.home = x.peer.Subject.CommonName
 	}
 	return nil
+}
+
+// isSaved says whether the private files of this machine's node list the key of a certificate.
+func (d *Dialer) isSaved(cert *x509.Certificate) bool {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	return d.saved != nil && checkListed(d.saved, cert) == nil
 }
 
 // clientConfig shows cert, which may be nil. check takes the place of the check of a host name: a

@@ -6,7 +6,9 @@
 //
 //	authority.go  the certificate authority, and what its certificates say
 //	identity.go   the verdict on a certificate
-//	local.go      which user of this machine owns a socket
+//	local.go      whether a caller on this machine is root; sockdiag.go: who owns a TCP socket
+//	container.go  whether a process or a socket belongs to a container
+//	ownnode.go    whether the listener on the port of this machine's node is that node
 //	member.go     what a node keeps: its key, the authority's key, the cluster's secrets
 //	saved.go      checking saved keys that have no checksum
 //	stopped.go    root's use of a stopped node's keys

@@ -213,8 +213,8 @@ func (m *Member) take(a *answer) error {
 // answerLocal makes a certificate that counts as long as this node is listed. Its key lives in the
 // memory of one process, which may serve a guest for years.
 func (m *Member) answerLocal(x *exchange) (answer, error) {
-	if !claimedByRoot(x.peer.PublicKey) {
-		return answer{}, refuse(state.Wrong, "only root and the daemon's user on this machine need no credentials")
+	if !asksAsRoot(x) {
+		return answer{}, refuse(state.Wrong, "only root and the daemon's user on this machine, outside containers, need no credentials")
 	}
 	der, err := m.SignLocal(x.peer.PublicKey)
 	return answer{Cert: der, Trust: m.Trust().Public()}, err

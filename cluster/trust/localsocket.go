@@ -81,7 +81,7 @@ func (d *Dialer) DialLocal(addr string, timeout time.Duration) net.Conn {
 	cfg.NextProtos = []string{localProtocol}
 	t := tls.Client(socket, cfg)
 	socket.SetDeadline(time.Now().Add(timeout))
-	ok := listenerTrusted(socket) && t.Handshake() == nil && t.ConnectionState().NegotiatedProtocol == localProtocol
+	ok := listenerTrusted(socket) && t.Handshake() == nil && isLocalHandshakeOf(addr, t.ConnectionState())
 	if ok {
 		_, err = io.ReadFull(socket, make([]byte, 1))
 	}
@@ -97,15 +97,23 @@ func (d *Dialer) DialLocal(addr string, timeout time.Duration) net.Conn {
 	return c.Conn
 }
 
+// isLocalHandshakeOf says whether the node at addr has shaken hands on its local socket. The name of
+// a remote node's socket is free here, so its listener could pass the handshake on to a local node.
+func isLocalHandshakeOf(addr string, cs tls.ConnectionState) bool {
+	_, nodeAddr := roleOf(cs.PeerCertificates[0])
+	return cs.NegotiatedProtocol == localProtocol && nodeAddr == addr
+}
+
 // overflowUID is what the kernel reports for every user that our user namespace does not map.
 const overflowUID = 65534
 
 // listenerTrusted says whether root or this process's user listens at the other end. Both could
-// read this process's memory anyway.
+// read this process's memory anyway, unless they are in a container. A client that is in a container
+// itself sees no process there, and has only the user's number.
 func listenerTrusted(socket *net.UnixConn) (trusted bool) {
 	raw, err := socket.SyscallConn()
 	return err == nil && raw.Control(func(fd uintptr) {
 		cred, err := unix.GetsockoptUcred(int(fd), unix.SOL_SOCKET, unix.SO_PEERCRED)
-		trusted = err == nil && cred.Uid != overflowUID && rootOrUs(int(cred.Uid))
+		trusted = err == nil && cred.Uid != overflowUID && rootOrUs(int(cred.Uid)) && (cred.Pid == 0 || onHost(int(cred.Pid)))
 	}) == nil && trusted
 }

@@ -96,6 +96,9 @@ func (d *RootDialer) Dial(addr string, timeout time.Duration) (net.Conn, error) 
 	d.once.Do(func() {
 		// A running node comes first, because its list may be newer.
 		if c := d.load(); c != nil {
+			d.mu.Lock()
+			d.saved = c.Trust
+			d.mu.Unlock()
 			if d.askHome(askTimeout, addr); !d.equipped() {
 				d.useSaved(c)
 			}

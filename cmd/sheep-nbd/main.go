@@ -82,6 +82,7 @@ type options struct {
 	keyUnread  bool       // clients can connect before the cluster is found, and the key is read then
 
 	spare *trust.Credentials // root's, for the time in which this machine's node is down; nil: none
+	own   *trust.OwnNode     // nil: the machine has no node
 
 	claims []claim.Record // of guests from before a restart
 }
@@ -276,7 +277,8 @@ func parse(c *cli.Context) (*options, error) {
 	}
 	address := cmp.Or(node, c.String("address"))
 	if address == "" || !o.device.wanted {
-		o.reads.zone, o.spare = cmp.Or(o.reads.zone, nodes.Zone()), nodes.Configured().Spare()
+		config := nodes.Configured()
+		o.reads.zone, o.spare, o.own = cmp.Or(o.reads.zone, nodes.Zone()), config.Spare(), config.OwnNode()
 	}
 	if address == "" { // only then: /etc may lie on the device that waits for this process
 		config := nodes.Configured()

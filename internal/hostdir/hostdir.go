@@ -64,6 +64,12 @@ func (d Dir) Credentials() *trust.Credentials {
 	return &saved.Credentials
 }
 
+// HasNode reports whether a node has left its records here.
+func (d Dir) HasNode() bool {
+	records, _ := os.ReadDir(string(d))
+	return len(records) > 0
+}
+
 // CheckDrive refuses to create a new node on the root file system, in a directory where the
 // machine's node had a drive of its own. That drive is late or missing. This also covers drives
 // that /etc/fstab does not name, such as a ZFS dataset.

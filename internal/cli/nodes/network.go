@@ -13,7 +13,7 @@ func Network(token *access.Token, home ...string) wire.Network {
 	if token != nil {
 		return &userNetwork{token: token}
 	}
-	return trust.NewDialer(trust.DialerConfig{Home: home})
+	return trust.NewDialer(trust.DialerConfig{Home: home, Own: Configured().OwnNode()})
 }
 
 // Home is where the machine's configuration has its node.

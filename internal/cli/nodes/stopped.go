@@ -4,7 +4,9 @@ import (
 	"context"
 	"encoding/json"
 	"errors"
+	"io/fs"
 	"path/filepath"
+	"syscall"
 
 	"github.com/sheepdog-go/sheepdog/cluster/access"
 	"github.com/sheepdog-go/sheepdog/cluster/manage"
@@ -23,16 +25,41 @@ func CommandNetwork(token *access.Token) wire.Network {
 	if token != nil {
 		return Network(token)
 	}
-	return trust.NewRootDialer(trust.DialerConfig{Home: Home()}, Configured().rootCredentials)
+	c := Configured()
+	return trust.NewRootDialer(trust.DialerConfig{Home: Home(), Own: c.OwnNode()}, c.rootCredentials)
 }
 
 // ServerNetwork is Network for a server. spare, which may be nil, lets root in while this machine's
-// node is down: see Config.Spare.
-func ServerNetwork(token *access.Token, spare *trust.Credentials, home ...string) wire.Network {
+// node is down: see Config.Spare. own is that of Config.OwnNode.
+func ServerNetwork(token *access.Token, spare *trust.Credentials, own *trust.OwnNode, home ...string) wire.Network {
 	if token != nil {
 		return Network(token)
 	}
-	return trust.NewDialer(trust.DialerConfig{Home: home, Spare: spare})
+	return trust.NewDialer(trust.DialerConfig{Home: home, Spare: spare, Own: own})
+}
+
+// OwnNode describes the configured node, or is nil if there is none.
+func (c Config) OwnNode() *trust.OwnNode {
+	if c.Dir == "" {
+		return nil
+	}
+	_, port := hostPort(c.Own)
+	return &trust.OwnNode{Port: port, User: c.nodeUser}
+}
+
+// nodeUser returns the owner of the node's metadata, or root if that cannot be read. The package's
+// configuration names a node on every machine, so it exists only if it has left files.
+func (c Config) nodeUser() (uid int, exists bool) {
+	for _, dir := range []string{filepath.Join(c.Dir, nodedir.Epoch), c.Dir} {
+		var st syscall.Stat_t
+		switch err := syscall.Stat(dir, &st); {
+		case err == nil:
+			return int(st.Uid), true
+		case errors.Is(err, fs.ErrNotExist):
+			return 0, hostdir.Default.HasNode()
+		}
+	}
+	return 0, true
 }
 
 // Spare returns the credentials that this machine's node has left for root on the system disk. It
