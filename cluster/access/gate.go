@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/sheepdog-go/sheepdog/cluster/audit"
+	"github.com/sheepdog-go/sheepdog/cluster/door"
 	"github.com/sheepdog-go/sheepdog/cluster/state"
 	"github.com/sheepdog-go/sheepdog/cluster/trust"
 )
@@ -36,8 +37,8 @@ type Caller struct {
 	Via  string // http, wire or nbd
 	// Admitted names an NBD client that something other than the table lets in.
 	Admitted string
-	// Unproven says that it is admitted only because it is on loopback. It is neither root nor the
-	// server's user.
+	// Unproven says that it is admitted only because it is on loopback. It is not root, the server's
+	// user, or one of Gate.Users.
 	Unproven bool
 }
 
@@ -77,6 +78,7 @@ type Gate struct {
 	Member *trust.Member // nil: the program is no node
 	Map    func() *state.Map
 	Audit  *audit.Log
+	Users  door.Users // may use NBD on loopback as root may
 
 	rates rates
 	uses  uses

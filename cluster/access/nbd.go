@@ -19,7 +19,7 @@ const LocalClient = "local"
 // that fits counts:
 //
 //	unix socket                                                admitted
-//	loopback without TLS, as root or the server's user         admitted
+//	loopback without TLS, as root or an allowed user           admitted
 //	loopback without TLS, as another user                      admitted unless loopback is closed
 //	certificate of a user in the table                         that user
 //	verified by a retired authority of the cluster             refused once TLS is required
@@ -33,7 +33,7 @@ func (g *Gate) NBDCaller(from, to net.Addr, session *tls.ConnectionState, listed
 	}
 	c.From = from.String()
 	if tcp, ok := from.(*net.TCPAddr); ok && tcp.IP.IsLoopback() && session == nil {
-		c.Admitted, c.Unproven = LocalClient, !trust.Privileged(from, to)
+		c.Admitted, c.Unproven = LocalClient, !g.Users.Include(from, to)
 	}
 	if session == nil || len(session.PeerCertificates) == 0 {
 		return c

@@ -58,7 +58,13 @@ func note(ctx context.Context, detail string) {
 func (s *Server) withIdentity(ctx context.Context, nc net.Conn) context.Context {
 	ctx = context.WithValue(ctx, remoteKey{}, nc.RemoteAddr())
 	ctx = context.WithValue(ctx, callerKey{}, &caller{entry: s.connections.Find(nc)})
+	ctx = context.WithValue(ctx, doorKey{}, sync.OnceValue(func() error { return s.door.Admit(nc.RemoteAddr(), nc.LocalAddr()) }))
 	return context.WithValue(ctx, identityKey{}, sync.OnceValue(func() trust.Identity { return s.gate.Member.Identify(nc) }))
+}
+
+// identityOf says who is at the other end of a request's connection.
+func identityOf(r *http.Request) trust.Identity {
+	return r.Context().Value(identityKey{}).(func() trust.Identity)()
 }
 
 // guard lets only those through to a route who have the right, and records changes and refusals.
@@ -145,7 +151,7 @@ func (s *Server) refusal(c *access.Caller, e audit.Entry, err error) error {
 
 // identify says who sent a request. A token counts before the connection's own identity.
 func (s *Server) identify(r *http.Request) trust.Identity {
-	who := r.Context().Value(identityKey{}).(func() trust.Identity)()
+	who := identityOf(r)
 	refused := func(err error) trust.Identity { return trust.Identity{Kind: trust.Refused, Fault: err, TLS: who.TLS} }
 	text, shown := tokenOf(r)
 	switch {

@@ -30,6 +30,6 @@ func (s *Server) needsHTTPS(r *http.Request) bool {
 		return false // plain requests are served, or the node has no certificate yet
 	}
 	_, hasToken := tokenOf(r) // its owner must be told that others may have read it
-	who := r.Context().Value(identityKey{}).(func() trust.Identity)()
+	who := identityOf(r)
 	return !who.TLS && who.Kind != trust.Local && !hasToken
 }

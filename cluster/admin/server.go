@@ -19,6 +19,7 @@ import (
 	"github.com/sheepdog-go/sheepdog/cluster/access"
 	"github.com/sheepdog-go/sheepdog/cluster/admin/doctor"
 	"github.com/sheepdog-go/sheepdog/cluster/admin/traffic"
+	"github.com/sheepdog-go/sheepdog/cluster/door"
 	"github.com/sheepdog-go/sheepdog/cluster/health"
 	"github.com/sheepdog-go/sheepdog/cluster/manage"
 	"github.com/sheepdog-go/sheepdog/cluster/monitor"
@@ -85,6 +86,7 @@ type Server struct {
 	log  *slog.Logger
 	http *http.Server
 	gate *access.Gate
+	door *door.Door
 	dial func(addr string) *Client // to other nodes
 
 	connections *connlimit.Table
@@ -115,6 +117,7 @@ type Config struct {
 	Traffic  *traffic.Table   // where the node counts its clients' requests; an empty one
 	Page     Page             // serves / and /page/; the list of routes
 	Gate     *access.Gate     // checks rights; none, and everybody may do everything
+	Door     *door.Door       // refuses strangers in an open cluster; none. It needs Gate
 	Data     manage.DataMover // preallocates, copies and shrinks VDIs; none, and these fail
 	Features Features         // of the node; none
 
@@ -139,14 +142,14 @@ func New(node LocalNode, cfg Config) *Server {
 	if cfg.Network != nil {
 		s.dial = func(addr string) *Client { return NewClientOn(cfg.Network, addr) }
 	}
-	s.connections = cfg.Connections
+	s.connections, s.door = cfg.Connections, cfg.Door
 	s.monitor = monitor.New(node, s.can.forMonitor(monitor.Config{Log: log, Client: s.peer, Propose: s.agree, Measure: s.measure, Traffic: s.traffic,
 		TokensInUse: s.gate.TokensInUse}))
 	s.doctor = newDoctor(s)
 	s.sampling, s.cancel = context.WithCancel(context.Background())
 	s.metrics = metricsHandler(s, cfg.Metrics, log)
 	s.http = &http.Server{
-		Handler:           crashing(s.withinLimits(http.NewCrossOriginProtection().Handler(s.leadToHTTPS(s.mux())))),
+		Handler:           crashing(s.behindDoor(s.withinLimits(http.NewCrossOriginProtection().Handler(s.leadToHTTPS(s.mux()))))),
 		ConnContext:       s.withIdentity,
 		ReadHeaderTimeout: headerTimeout,
 		IdleTimeout:       2 * time.Minute,

@@ -17,6 +17,7 @@ import (
 	"github.com/hashicorp/memberlist"
 
 	"github.com/sheepdog-go/sheepdog/cluster/beat"
+	"github.com/sheepdog-go/sheepdog/cluster/door"
 	"github.com/sheepdog-go/sheepdog/cluster/state"
 	"github.com/sheepdog-go/sheepdog/internal/connlimit"
 )
@@ -56,6 +57,8 @@ type Config struct {
 	Logger  *slog.Logger
 	// Connections limits the TCP connections to Port, which must then not be 0. May be nil
 	Connections *connlimit.Table
+	// Door keeps other users' programs out. It needs Connections. May be nil
+	Door *door.Door
 }
 
 // Gossip is this node's part.
@@ -117,7 +120,7 @@ func Start(cfg Config) (*Gossip, error) {
 	mc.Logger = log.New(logWriter{cfg.Logger}, "", 0)
 	mc.GossipInterval = 2 * beat.Base
 	if cfg.Connections != nil {
-		if mc.Transport, err = newLimitedTransport(mc, cfg.Connections); err != nil {
+		if mc.Transport, err = newLimitedTransport(mc, g); err != nil {
 			return nil, fmt.Errorf("gossip on %s port %d: %w", cfg.Host, cfg.Port, err)
 		}
 	}
@@ -176,6 +179,18 @@ func (g *Gossip) Addr(uuid string) string {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	return g.met[uuid].meta.Addr
+}
+
+// hasMet reports whether a node that was met has its gossip at an address.
+func (g *Gossip) hasMet(at netip.AddrPort) bool {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	for _, p := range g.met {
+		if p.at == at {
+			return true
+		}
+	}
+	return false
 }
 
 func parseMeta(b []byte) (m Meta, err error) {

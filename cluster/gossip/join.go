@@ -123,16 +123,10 @@ func (g *Gossip) look(s *seed) bool {
 // answered there, who may be known by another address, and nobody has left since.
 func (g *Gossip) reached(s *seed, at netip.AddrPort) bool {
 	g.mu.Lock()
-	defer g.mu.Unlock()
-	if left, ok := s.joined[at]; ok && left == g.left {
-		return true
-	}
-	for _, p := range g.met {
-		if p.at == at {
-			return true
-		}
-	}
-	return false
+	left, answered := s.joined[at]
+	answered = answered && left == g.left
+	g.mu.Unlock()
+	return answered || g.hasMet(at)
 }
 
 // tryJoin talks to one address. That a node of another cluster answers there is told; that such a

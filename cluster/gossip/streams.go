@@ -3,27 +3,39 @@ package gossip
 import (
 	"fmt"
 	"net"
+	"net/netip"
+	"time"
 
 	"github.com/hashicorp/memberlist"
 
+	"github.com/sheepdog-go/sheepdog/cluster/door"
 	"github.com/sheepdog-go/sheepdog/internal/connlimit"
 )
 
 // limitedTransport is memberlist's own transport, with its TCP connections in the node's table.
 // They count as handshakes for all their life, which is streamTimeout.
+//
+// Behind a door, it has streams only with admitted users. The kernel does not say who has sent a
+// packet, so it takes packets only from the addresses of nodes that it knows through those streams.
 type limitedTransport struct {
 	*memberlist.NetTransport
+	door    *door.Door
 	streams chan net.Conn
+	packets chan *memberlist.Packet // nil without a door
 	stopped chan struct{}
 }
 
-func newLimitedTransport(mc *memberlist.Config, table *connlimit.Table) (*limitedTransport, error) {
+func newLimitedTransport(mc *memberlist.Config, g *Gossip) (*limitedTransport, error) {
 	inner, err := memberlist.NewNetTransport(&memberlist.NetTransportConfig{BindAddrs: []string{mc.BindAddr}, BindPort: mc.BindPort, Logger: mc.Logger})
 	if err != nil {
 		return nil, fmt.Errorf("could not set up network transport: %w", err)
 	}
-	t := &limitedTransport{inner, make(chan net.Conn), make(chan struct{})}
-	go t.pass(table)
+	t := &limitedTransport{NetTransport: inner, door: g.cfg.Door, streams: make(chan net.Conn), stopped: make(chan struct{})}
+	go t.pass(g.cfg.Connections)
+	if t.door != nil {
+		t.packets = make(chan *memberlist.Packet)
+		go t.filter(g.hasMet)
+	}
 	return t, nil
 }
 
@@ -34,6 +46,10 @@ func (t *limitedTransport) pass(table *connlimit.Table) {
 		case <-t.stopped:
 			return
 		case nc := <-t.NetTransport.StreamCh():
+			if t.door.Admit(nc.RemoteAddr(), nc.LocalAddr()) != nil {
+				nc.Close()
+				continue
+			}
 			if !table.Arrive(nc) {
 				continue
 			}
@@ -44,6 +60,47 @@ func (t *limitedTransport) pass(table *connlimit.Table) {
 			}
 		}
 	}
+}
+
+// filter hands the packets of known nodes on, until Shutdown.
+func (t *limitedTransport) filter(known func(netip.AddrPort) bool) {
+	for {
+		select {
+		case <-t.stopped:
+			return
+		case p := <-t.NetTransport.PacketCh():
+			from := p.From.(*net.UDPAddr).AddrPort()
+			if t.door.Shut() && !known(netip.AddrPortFrom(from.Addr().Unmap(), from.Port())) {
+				continue
+			}
+			select {
+			case t.packets <- p:
+			case <-t.stopped:
+			}
+		}
+	}
+}
+
+// PacketCh implements memberlist.Transport.
+func (t *limitedTransport) PacketCh() <-chan *memberlist.Packet {
+	if t.packets == nil {
+		return t.NetTransport.PacketCh()
+	}
+	return t.packets
+}
+
+// DialAddressTimeout implements memberlist.NodeAwareTransport, by which memberlist dials.
+func (t *limitedTransport) DialAddressTimeout(to memberlist.Address, timeout time.Duration) (net.Conn, error) {
+	end := time.Now().Add(timeout)
+	nc, err := t.NetTransport.DialAddressTimeout(to, timeout)
+	if err != nil {
+		return nil, err
+	}
+	if err := t.door.AdmitDialed(nc, end); err != nil {
+		nc.Close()
+		return nil, err
+	}
+	return nc, nil
 }
 
 // StreamCh implements memberlist.Transport.

@@ -64,10 +64,15 @@ func (g *Gossip) explain(at netip.AddrPort, err error) string {
 		return "no node listens on port " + port + " there"
 	case strings.Contains(text, "dial tcp"):
 		return "the host is down, or a firewall blocks port " + port
+	case strings.Contains(text, "access denied"):
+		return "the program there belongs to another user: nodes of different users need --allow-user"
 	case g.keys.GetPrimaryKey() != nil:
 		return "this node is secure, and shares no key with the node there: a new node needs a join token"
 	case strings.Contains(text, "encrypt"):
 		return "the node there is secure: this one needs --secure and a join token"
+	}
+	if g.cfg.Door.Shut() {
+		return "port " + port + " is no gossip port (" + gossip + " here), or its node admits only another user"
 	}
 	return "port " + port + " does not answer like a gossip port (" + gossip + " here)"
 }

@@ -29,6 +29,10 @@ const lineBytesMax = 16 << 20
 // one (mapWait).
 const mapSilenceMax = 45 * time.Second
 
+// ProgramHeader marks the requests of a Client. A browser does not let a page send a header whose
+// name begins with Sec-, so a node need not doubt the Host of such a request.
+const ProgramHeader = "Sec-Sheepdog-Program"
+
 // Client is the Go client of a cluster, by way of one node. It is safe for concurrent use.
 //
 // It has every operation of [Manager]. These run in the caller's process, on the routes for the map
@@ -97,6 +101,7 @@ func (c *Client) do(ctx context.Context, method, path string, body any) (io.Read
 	if err != nil {
 		return nil, &ConnError{c.addr, err}
 	}
+	req.Header.Set(ProgramHeader, "1")
 	if body != nil {
 		req.Header.Set("Content-Type", "application/json")
 	}

@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/sheepdog-go/sheepdog/cluster/consensus/medium"
+	"github.com/sheepdog-go/sheepdog/cluster/door"
 	"github.com/sheepdog-go/sheepdog/cluster/gossip"
 	"github.com/sheepdog-go/sheepdog/cluster/lease"
 	"github.com/sheepdog-go/sheepdog/cluster/state"
@@ -41,6 +42,11 @@ type Config struct {
 	Guardian   []string // command that runs guard.Main; empty: no guardian
 	Secure     bool     // a blank node founds or joins a secure cluster, and no other
 	Replace    bool     // if the first directory has no usable identity, take over the drives in Dirs
+
+	// Insecure admits everybody to an open cluster. A new node needs it, or Secure, beyond loopback.
+	Insecure bool
+	// Users are admitted on loopback, besides root and this process's user.
+	Users door.Users
 
 	// PeerListen has a subnet for each network that other nodes should prefer to Listen. The node
 	// listens on its machine's address in each, with Listen's port.

@@ -40,6 +40,9 @@ type unverified struct {
 // connectUnverified does not close a connection that is beyond the limit of its address, because it
 // may be that of a node which shares the address with clients.
 func (k *control) connectUnverified(nc net.Conn, entry *connlimit.Entry) *wire.Conn {
+	if err := k.n.door.Admit(nc.RemoteAddr(), nc.LocalAddr()); err != nil {
+		return k.connectStranger(nc, err)
+	}
 	if entry == nil {
 		return wire.NewConn(nc, k)
 	}

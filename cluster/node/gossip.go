@@ -14,7 +14,7 @@ func (j *joiner) startGossip() error {
 		return err
 	}
 	g, err := gossip.Start(gossip.Config{Host: j.cfg.host(), Known: j.cfg.Advertise, Port: j.cfg.GossipPort, Join: j.cfg.Join,
-		Self: j.meta(j.Cluster()), Key: j.trust.GossipKey(), Changed: j.metChanged, Logger: j.log, Connections: j.cfg.Connections,
+		Self: j.meta(j.Cluster()), Key: j.trust.GossipKey(), Changed: j.metChanged, Logger: j.log, Connections: j.cfg.Connections, Door: j.door,
 		Refused: func(addr, cluster string) {
 			if state.Related(cluster, j.Cluster()) {
 				return // the two sides of a rescue: see rescuer.watch

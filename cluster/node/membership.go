@@ -6,6 +6,7 @@ import (
 	"sync/atomic"
 
 	"github.com/sheepdog-go/sheepdog/cluster/consensus"
+	"github.com/sheepdog-go/sheepdog/cluster/door"
 	"github.com/sheepdog-go/sheepdog/cluster/state"
 	"github.com/sheepdog-go/sheepdog/cluster/trust"
 )
@@ -16,6 +17,7 @@ type membership struct {
 	addr  string               // where others dial this node
 	cons  *consensus.Consensus // set by Start
 	trust *trust.Member        // set by Start
+	door  *door.Door           // set by Start; nil: the node is not private
 
 	// started says that raft and gossip have started. What raft's goroutines ask for must not use
 	// them before.

@@ -166,11 +166,15 @@ func (n *Node) open() error {
 	if err := n.openTrust(); err != nil {
 		return err
 	}
+	if err := n.openDoor(); err != nil {
+		return err
+	}
 	if err := n.repairAtStart(); err != nil {
 		return err
 	}
 	n.port, err = openPort(&n.cfg, n.trust, n.networks.paths)
 	if err == nil {
+		n.port.mux.Gate = doorGate{n.trust, n.door}
 		n.port.mux.Tag = wire.TagOf(n.UUID(), n.addr)
 		n.networks.listen()
 		n.networks.update(nil)

@@ -36,7 +36,6 @@ func openPort(cfg *Config, member *trust.Member, paths *wire.Paths) (*port, erro
 		return nil, fmt.Errorf("listen on %s: %w", cfg.Listen, err)
 	}
 	p := &port{mux: wire.NewMux(cfg.Connections.Listen(l)), net: paths, conns: map[*wire.Conn]struct{}{}}
-	p.mux.Gate = member
 	p.frames, p.raft = p.mux.Listen(wire.PrefaceFrames), nodesListener{p.mux.Listen(wire.PrefaceRaft), cfg.Connections}
 	p.through, p.http = nodesListener{p.mux.Listen(wire.PrefaceThrough), cfg.Connections}, p.mux.Listen("")
 	p.sheepdog = p.mux.Listen(wire.Sheepdog)

@@ -32,7 +32,7 @@ func newGate(n *Node) *access.Gate {
 	if _, real := n.cfg.Store.FS.(vfs.OS); real || n.cfg.Store.FS == nil {
 		cfg.Dir = filepath.Join(n.cfg.Dirs[0], "audit")
 	}
-	return &access.Gate{Member: n.Trust(), Map: n.Map, Audit: audit.Open(cfg)}
+	return &access.Gate{Member: n.Trust(), Map: n.Map, Users: n.cfg.Users, Audit: audit.Open(cfg)}
 }
 
 // connect gives an accepted connection its handler. In a secure cluster the gate stands in front of

@@ -22,6 +22,9 @@ type Identity struct {
 	Formatted bool `json:"formatted,omitempty"`
 	// Keys says that the node has saved keys. It does not start without them.
 	Keys bool `json:"keys,omitempty"`
+	// Private says that the node was created on loopback, so it admits only root and its own user
+	// without credentials. Releases up to 0.11.1 ignore the field, and do not write it.
+	Private bool `json:"private,omitempty"`
 	// Incarnations are all that were made durable here, the newest last (R5).
 	Incarnations []uint64 `json:"incarnations"`
 	// Since is the oldest incarnation from which on the disks have every write that was

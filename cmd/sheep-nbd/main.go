@@ -20,6 +20,7 @@ import (
 	"github.com/urfave/cli/v2"
 
 	"github.com/sheepdog-go/sheepdog/cluster/access"
+	"github.com/sheepdog-go/sheepdog/cluster/door"
 	"github.com/sheepdog-go/sheepdog/cluster/trust"
 	"github.com/sheepdog-go/sheepdog/internal/certs"
 	"github.com/sheepdog-go/sheepdog/internal/claim"
@@ -73,6 +74,7 @@ type options struct {
 	reads    readOptions
 	token    *access.Token    // nil: none
 	security *certs.Security  // by TCP
+	users    door.Users       // of --allow-user
 	waits    *waiting.Monitor // until clients can connect
 
 	freezeHook string     // "": none
@@ -170,6 +172,7 @@ func newApp(out, errs io.Writer) *cli.App {
 			&cli.BoolFlag{Name: "verbose", Aliases: []string{"v"}, Usage: "the same as --log-level debug"},
 			&cli.BoolFlag{Name: "version", Aliases: []string{"V"}, Usage: "print the version and exit", DisableDefaultText: true},
 			&cli.BoolFlag{Name: "man", Usage: "print the manual page and exit: sheep-nbd --man | man -l -", DisableDefaultText: true},
+			cliflags.AllowUser("local `USER,...` to admit by TCP besides root and this program's own"),
 		}, slices.Concat(cliflags.Socket(""), certs.Flags(""), cliflags.Key(), deviceFlags(), readFlags(), freezeFlags(), offlineFlags(), tabFlags(), qemuFlags())...),
 		Action: func(c *cli.Context) error {
 			if c.Bool("version") || c.Bool("man") {

@@ -65,7 +65,7 @@ func serveOffline(ctx context.Context, o *options, log *slog.Logger) error {
 		return fmt.Errorf("open VDI %s: %w", o.target, err)
 	}
 	if !o.device.wanted {
-		return serveSockets(ctx, o, backend, nil, func() {}, nil, log)
+		return serveSockets(ctx, o, backend, func() bool { return true }, nil, func() {}, nil, log)
 	}
 	return asDeviceServer(log, func(k nbdkernel.Kernel) error {
 		// Its own name keeps it from taking over a device that the cluster served.

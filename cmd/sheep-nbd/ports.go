@@ -11,14 +11,19 @@ import (
 
 	"github.com/urfave/cli/v2"
 
+	"github.com/sheepdog-go/sheepdog/cluster/door"
 	"github.com/sheepdog-go/sheepdog/cluster/wire"
 	"github.com/sheepdog-go/sheepdog/internal/bind"
 	"github.com/sheepdog-go/sheepdog/internal/certs"
+	"github.com/sheepdog-go/sheepdog/internal/cli/cliflags"
 	"github.com/sheepdog-go/sheepdog/nbd"
 )
 
-// parseSecurity checks the flags about TLS.
+// parseSecurity checks the flags that say who may connect by TCP.
 func parseSecurity(c *cli.Context, o *options) (err error) {
+	if o.users, err = cliflags.AllowedUsers(c); err != nil {
+		return usageError{err}
+	}
 	if o.security, err = certs.FromFlags(c, ""); err == nil {
 		o.security.OneVDI = true
 	}
@@ -43,8 +48,9 @@ type ports struct {
 	tcp, local *nbd.Server
 }
 
-// openPorts opens the sockets that systemd passed, or else the one that the flags ask for.
-func openPorts(ctx context.Context, o *options, b nbd.Backend, r *routing, observe nbd.Observer, log *slog.Logger) (*ports, error) {
+// openPorts opens the sockets that systemd passed, or else the one that the flags ask for. private
+// says whether strangers are refused there.
+func openPorts(ctx context.Context, o *options, b nbd.Backend, private func() bool, r *routing, observe nbd.Observer, log *slog.Logger) (*ports, error) {
 	cfg := bounded(nbd.Config{Logger: log, Observe: observe, QuietDrain: true, HandshakeTimeout: o.shaking})
 	cfg = limit(cfg, o.clients)
 	local, err := nbd.NewServer(r.configure(cfg), b)
@@ -54,7 +60,8 @@ func openPorts(ctx context.Context, o *options, b nbd.Backend, r *routing, obser
 	if cfg, err = o.security.Apply(cfg, log); err != nil {
 		return nil, err
 	}
-	tcp, err := nbd.NewServer(cfg, b)
+	d := &door.Door{Users: o.users, Applies: private, Logger: log}
+	tcp, err := nbd.NewServer(cfg, o.security.Guard(b, func(p nbd.Peer) error { return d.Admit(p.Addr, p.LocalAddr()) }))
 	if err != nil {
 		return nil, err
 	}

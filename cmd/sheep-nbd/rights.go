@@ -3,12 +3,14 @@ package main
 import (
 	"fmt"
 	"log/slog"
+	"slices"
 
 	"github.com/urfave/cli/v2"
 
 	"github.com/sheepdog-go/sheepdog/cluster/access"
 	"github.com/sheepdog-go/sheepdog/cluster/audit"
 	"github.com/sheepdog-go/sheepdog/cluster/state"
+	"github.com/sheepdog-go/sheepdog/cluster/trust"
 	"github.com/sheepdog-go/sheepdog/internal/cli/nodes"
 	"github.com/sheepdog-go/sheepdog/vdi"
 )
@@ -26,8 +28,25 @@ func parseToken(c *cli.Context) (*access.Token, error) {
 
 // newGate checks this program's NBD clients by the cluster's table. Refusals go to log, and to no
 // file. Close its Audit.
-func newGate(agreed func() *state.Map, log *slog.Logger) *access.Gate {
-	return &access.Gate{Map: agreed, Audit: audit.Open(audit.Config{Logger: log})}
+func newGate(agreed func() *state.Map, o *options, log *slog.Logger) *access.Gate {
+	return &access.Gate{Map: agreed, Users: o.users, Audit: audit.Open(audit.Config{Logger: log})}
+}
+
+// private reports whether the door decides who may connect by TCP. In a secure cluster the gate does.
+// An open cluster on a network gives its plain VDIs to everybody anyway.
+func (s *service) private(o *options) bool {
+	select {
+	case <-s.found:
+	default:
+		return true
+	}
+	if s.err != nil {
+		return true
+	}
+	m := s.disks.client.Map()
+	onNetwork := slices.ContainsFunc(m.Nodes, func(n *state.Node) bool { return !n.Removed && !trust.Loopback(n.Addr) })
+	public := onNetwork && s.disks.vdi.Encryption == nil && len(o.users) == 0
+	return m.Security() < state.RequireTLS && !public
 }
 
 // checkRights says at the start what would otherwise fail with the first NBD client.

@@ -56,7 +56,7 @@ func serve(ctx context.Context, o *options) error {
 	if o.vhost {
 		err = serveVhost(s.ctx, o, claim.Vhost{Keeper: s.Keeper, Timeout: o.connect}, listening, s.observe(), log)
 	} else {
-		err = serveSockets(s.ctx, o, s, s.routing, listening, s.observe(), log)
+		err = serveSockets(s.ctx, o, s, func() bool { return s.private(o) }, s.routing, listening, s.observe(), log)
 	}
 	ended, flush := s.close()
 	if flush != nil {
@@ -67,9 +67,9 @@ func serve(ctx context.Context, o *options) error {
 
 // serveSockets serves a backend on the sockets that the options ask for. It calls listening before
 // it accepts a client.
-func serveSockets(ctx context.Context, o *options, b nbd.Backend, r *routing, listening func(), observe nbd.Observer, log *slog.Logger) error {
+func serveSockets(ctx context.Context, o *options, b nbd.Backend, private func() bool, r *routing, listening func(), observe nbd.Observer, log *slog.Logger) error {
 	backend := newCounted(b, o.clients)
-	p, err := openPorts(ctx, o, backend, r, observe, log)
+	p, err := openPorts(ctx, o, backend, private, r, observe, log)
 	if err != nil {
 		return err
 	}
@@ -173,7 +173,7 @@ func connect(ctx context.Context, o *options, log *slog.Logger) (*disks, error) 
 			v, err = m.Lookup(vdi.SplitName(o.target))
 		}
 	}
-	d := &disks{owner: owner, watcher: w, client: c, vdi: v, network: network, gate: newGate(c.Map, log)}
+	d := &disks{owner: owner, watcher: w, client: c, vdi: v, network: network, gate: newGate(c.Map, o, log)}
 	d.stopTrimming = trimMemory(c.Resting)
 	if denied := d.checkRights(m, o); denied != nil {
 		err = denied

@@ -58,6 +58,8 @@ func (s *shell) daemonCommand() *command {
 			&cli.IntFlag{Name: "gossip-port", Value: defaultGossipPort, Usage: "TCP and UDP `PORT` for discovering other nodes"},
 			&cli.StringFlag{Name: "join", Usage: "existing nodes of the cluster, as `HOST[:PORT],...` with their gossip port"},
 			&cli.BoolFlag{Name: "secure", Usage: "encrypt all traffic and require credentials; a new node waits for sheep cluster format or join"},
+			insecureFlag("give full access to anyone who can reach the node; a new node needs this or --secure beyond loopback"),
+			cliflags.AllowUser("local `USER,...` to admit on loopback besides root and the node's own: to NBD, and in an open cluster to all ports"),
 			&cli.StringFlag{Name: "join-token", EnvVars: []string{"SHEEP_JOIN_TOKEN"}, Usage: "join the secure cluster that issued this `TOKEN`; implies --secure"},
 			&cli.StringFlag{Name: "join-token-file", TakesFile: true, Usage: "read the join token from `FILE`"},
 			&cli.StringFlag{Name: "api-cert", TakesFile: true, Usage: "PEM `FILE` with your own certificate for the status page and the HTTP API; reloaded when it changes"},
@@ -80,6 +82,10 @@ func (s *shell) daemonCommand() *command {
 		Values: values{"nbd-tls": cmdline.OneOf("off", "allow", "require"), "nbd-tls-dir": cmdline.Dirs, "log-level": logLevels, "log-format": logFormats},
 		Examples: []string{"sheep daemon --secure --listen 10.0.0.1:7000 /var/lib/sheepdog", "sheep daemon --listen 10.0.0.2:7000 --join-token-file token.txt",
 			"sheep daemon --secure --listen 10.0.0.0/24 --peer-listen 10.1.0.0/24", "sheep daemon --replace --secure --listen 10.0.0.3:7000 /var/lib/sheepdog,/mnt/disk2"}}
+}
+
+func insecureFlag(usage string) cli.Flag {
+	return &cli.BoolFlag{Name: "insecure", EnvVars: []string{"SHEEP_INSECURE"}, Usage: usage}
 }
 
 // daemonOptions checks the flags.
@@ -115,6 +121,10 @@ func daemonOptions(c *cli.Context) (*daemon.Options, error) {
 		return nil, err
 	}
 	o.Node.Secure = c.Bool("secure") || c.IsSet("join-token") || c.IsSet("join-token-file")
+	o.Node.Insecure = c.Bool("insecure")
+	if o.Node.Users, err = cliflags.AllowedUsers(c); err != nil {
+		return nil, usageError(err)
+	}
 	if o.Node.Listen, o.Node.PeerListen, err = nodeAddresses(c); err != nil {
 		return nil, err
 	}
@@ -322,6 +332,9 @@ func (s *shell) daemon(c *cli.Context) error {
 	}
 	defer membudget.Limit(o.MemoryBytes, "restart it with a larger --memory", log)()
 	n, err := daemon.Start(c.Context, *o, log)
+	if errors.Is(err, node.ErrExposed) {
+		return usagef("Failed to start the node: %v", err)
+	}
 	if err != nil {
 		return &coded{exitFailed, fmt.Sprintf("Failed to start the node: %v%s", err, filesHint(err))}
 	}

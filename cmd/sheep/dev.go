@@ -11,6 +11,7 @@ import (
 	"net"
 	"os"
 	"path/filepath"
+	"slices"
 	"strconv"
 	"strings"
 	"sync"
@@ -20,8 +21,10 @@ import (
 	"github.com/urfave/cli/v2"
 
 	"github.com/sheepdog-go/sheepdog/cluster/admin"
+	"github.com/sheepdog-go/sheepdog/cluster/door"
 	"github.com/sheepdog-go/sheepdog/cluster/node"
 	"github.com/sheepdog-go/sheepdog/cluster/state"
+	"github.com/sheepdog-go/sheepdog/internal/cli/cliflags"
 	"github.com/sheepdog-go/sheepdog/internal/cli/cmdline"
 	"github.com/sheepdog-go/sheepdog/internal/cli/nodes"
 	"github.com/sheepdog-go/sheepdog/internal/cli/waiting"
@@ -51,6 +54,8 @@ func (s *shell) devCommand() *command {
 		&cli.IntFlag{Name: "port", Aliases: []string{"p"}, Value: defaultPort, Usage: "the nodes' port"},
 		&cli.IntFlag{Name: "gossip-port", Value: defaultGossipPort, Usage: "the nodes' gossip port"},
 		&cli.IntFlag{Name: "nbd-port", Value: 10809, Usage: "the nodes' NBD port"},
+		cliflags.AllowUser("local `USER,...` who may use the cluster besides you and root"),
+		insecureFlag("let every local user use the cluster"),
 	}, logFlags("error")...)},
 		Topic: "Running a cluster", Values: values{"dir": cmdline.Dirs, "log-level": logLevels, "log-format": logFormats},
 		Examples: []string{"sheep dev", "sheep dev --nodes 5 --dir ./cluster"}}
@@ -61,6 +66,8 @@ type devOptions struct {
 	nodes, copies             int
 	dir                       string
 	port, gossipPort, nbdPort int
+	users                     door.Users
+	insecure                  bool
 }
 
 func parseDev(c *cli.Context) (*devOptions, error) {
@@ -79,7 +86,37 @@ func parseDev(c *cli.Context) (*devOptions, error) {
 			return nil, usagef("Invalid port %d: use 1 to 65535", p)
 		}
 	}
+	allowed, err := cliflags.AllowedUsers(c)
+	if err != nil {
+		return nil, usageError(err)
+	}
+	// The list is never empty, so a cluster that an older release has kept is closed too.
+	o.users, o.insecure = append(door.Users{startingUser()}, allowed...), c.Bool("insecure")
 	return o, nil
+}
+
+// startingUser is the user who has started this process, through sudo if it runs as root. That
+// user's browser and terminals are meant to use the trial cluster.
+func startingUser() int {
+	self := os.Geteuid()
+	if uid, err := strconv.Atoi(os.Getenv("SUDO_UID")); err == nil && self == 0 {
+		return uid
+	}
+	return self
+}
+
+// admitted names those who may use the cluster.
+func (o *devOptions) admitted() string {
+	if o.insecure {
+		return "Every local user may use it."
+	}
+	names := []string{"root"}
+	for _, uid := range o.users {
+		if name := door.Name(uid); !slices.Contains(names, name) {
+			names = append(names, name)
+		}
+	}
+	return "It admits only " + strings.Join(names, ", ") + "; --allow-user adds the user of a browser or a guest."
 }
 
 // dev runs a cluster until it is told to stop.
@@ -186,7 +223,8 @@ var devStore = objstore.Config{SegmentBytes: 8 << 20, JournalBytesMax: 256 << 20
 func (o *devOptions) node(i int) daemon.Options {
 	dir := filepath.Join(o.dir, fmt.Sprintf("node%d", i+1))
 	n := daemon.Options{Node: node.Config{Dirs: []string{dir}, Listen: net.JoinHostPort(devHost(i), strconv.Itoa(o.port)), GossipPort: o.gossipPort,
-		NBD: net.JoinHostPort(devHost(i), strconv.Itoa(o.nbdPort)), VNodes: 64, Name: filepath.Base(dir), Store: devStore},
+		NBD: net.JoinHostPort(devHost(i), strconv.Itoa(o.nbdPort)), VNodes: 64, Name: filepath.Base(dir), Store: devStore,
+		Users: o.users, Insecure: o.insecure},
 		Socket: nbd.UnixSocket{Path: filepath.Join(dir, "nbd.sock")}, NBDBytesMax: 256 << 20, RetainBytesMax: 16 << 20}
 	n.Node.Store.OpenFilesMax = min(devFilesMax, daemon.ObjectFiles(o.nodes, 1))
 	for other := range o.nodes {
@@ -276,6 +314,7 @@ func (s *shell) welcome(o *devOptions, keep bool) {
 		where = o.dir
 	}
 	s.printf("A cluster of %s is running with %d copies, in %s.\n", units.Count(o.nodes, "node", "nodes"), o.copies, where)
+	s.printf("%s\n", o.admitted())
 	s.printf("Every node exports every VDI over NBD. Try, in another terminal:\n\n")
 	sheep, at := s.ownName(), ""
 	if o.port != defaultPort {

@@ -92,7 +92,7 @@ func (s *shell) tlsInit(c *cli.Context) error {
 		return err
 	}
 	s.printf("Created a certificate authority, a certificate for the server %s and one for the client %s in %s.\n\n", strings.Join(hosts, ", "), c.String("client"), dir)
-	s.printf("Start a server:  sheep daemon --nbd HOST --nbd-tls require --nbd-tls-dir %s\n", dir)
+	s.printf("Start a server:  sheep daemon --nbd HOST --nbd-tls require --nbd-tls-verify --nbd-tls-dir %s\n", dir)
 	s.printf("Connect:         nbdinfo 'nbds://%s/NAME?tls-certificates=%s'\n", hosts[0], dir)
 	s.printf("                 qemu ... -object tls-creds-x509,id=t,endpoint=client,dir=%s -drive driver=nbd,host=%s,export=NAME,tls-creds=t\n", dir, hosts[0])
 	s.printf("Add a server:    sheep tls server OUT-DIR --dir %s --host NAME,ADDRESS\n", dir)

@@ -25,7 +25,7 @@ func Flags(prefix string) []cli.Flag {
 		&cli.StringFlag{Name: prefix + "tls-dir", Value: DefaultDir, Usage: "`DIR` with ca-cert.pem, server-cert.pem and server-key.pem, as created by sheep tls init"},
 		&cli.BoolFlag{Name: prefix + "tls-verify", Usage: "require a client certificate signed by ca-cert.pem"},
 		&cli.StringFlag{Name: prefix + "tls-access", TakesFile: true, Usage: "access list: a `FILE` of client names (from their certificates) and the exports that each may open; reloaded when it changes"},
-		&cli.BoolFlag{Name: prefix + "insecure", Usage: "allow NBD without TLS on addresses other than loopback"},
+		&cli.BoolFlag{Name: prefix + "insecure", Usage: "admit NBD clients without TLS from other machines, and all local users"},
 	}
 }
 

@@ -1,6 +1,7 @@
 package daemon
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"log/slog"
@@ -105,14 +106,14 @@ func start(ctx context.Context, o *Options, log *slog.Logger) (*Node, error) {
 	n.gateway = newGateway(n.Node, o, log)
 	requests := newRequestCounters()
 	n.nbd, err = newNBDServers(o, o.nbdConfig(log, requests, n.gateway), n.gateway, listeners)
-	if err != nil {
+	if err = cmp.Or(err, n.checkDoor()); err != nil {
 		closeAll(listeners)
 		port.close()
 		return nil, errors.Join(err, n.Node.Stop(ctx))
 	}
 	n.gateway.keepClaims(listeners)
 	local := &localNode{n.Node, n}
-	n.admin = admin.New(local, admin.Config{Features: local.features(), Network: n.AdminNet(), Logger: log, Traffic: &n.gateway.traffic, Page: page.Serve, Gate: n.Gate(),
+	n.admin = admin.New(local, admin.Config{Features: local.features(), Network: n.AdminNet(), Logger: log, Traffic: &n.gateway.traffic, Page: page.Serve, Gate: n.Gate(), Door: n.Door(),
 		Data: &image.Mover{Connect: n.gateway.connect}, Connections: o.Node.Connections,
 		Metrics: append(append(n.nbd.metrics(), n.gateway.portalMetrics()...), requests.all(), admin.Limits(n.Map, n.gateway.limited))})
 	n.serve(func() error { return n.admin.Serve(n.HTTP()) })
@@ -120,7 +121,7 @@ func start(ctx context.Context, o *Options, log *slog.Logger) (*Node, error) {
 		n.serve(func() error { return n.nbd.behind(l).Serve(o.Node.Connections.Listen(l)) })
 	}
 	if n.gateway.portal != nil {
-		n.serve(func() error { return n.gateway.portal.Serve(o.Node.Connections.Listen(port.listener)) })
+		n.serve(func() error { return n.gateway.portal.Serve(o.Node.Connections.Listen(n.guardNVMe(port.listener))) })
 	}
 	n.sheepdog = n.serveSheepdog()
 	settle, cancel := context.WithCancel(context.Background())

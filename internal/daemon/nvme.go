@@ -61,6 +61,14 @@ func (o *Options) listenNVMe(ctx context.Context) (port nvmePort, err error) {
 	return nvmePort{l, addr.String()}, err
 }
 
+// guardNVMe puts the port behind a private node's door: in an open cluster, hosts prove nothing.
+func (n *Node) guardNVMe(l net.Listener) net.Listener {
+	if n.options.NVMeInsecure {
+		return l
+	}
+	return n.Door().Listener(l)
+}
+
 func (p nvmePort) close() {
 	if p.listener != nil {
 		p.listener.Close()

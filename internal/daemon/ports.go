@@ -43,8 +43,18 @@ func newNBDServers(o *Options, cfg nbd.Config, b *gateway, listeners []net.Liste
 		member := b.node.Trust()
 		cfg.TLS, cfg.OfferTLS = member.ServerConfig(), func() bool { return !member.NotAfter().IsZero() }
 	}
-	s.tcp, err = nbd.NewServer(cfg, b)
+	s.tcp, err = nbd.NewServer(cfg, o.Security.Guard(b, b.atDoor))
 	return s, err
+}
+
+// atDoor refuses the strangers at a private node's NBD port. A user of a cluster that is being
+// secured is no stranger.
+func (g *gateway) atDoor(p nbd.Peer) error {
+	door := g.node.Door()
+	if !door.Shut() || p.TLS != nil && g.node.Gate().NBDCaller(p.Addr, p.LocalAddr(), p.TLS, false).Kind == trust.Client {
+		return nil
+	}
+	return door.Admit(p.Addr, p.LocalAddr())
 }
 
 // usersOnly guards a port with the cluster's certificates while the gate still admits strangers.

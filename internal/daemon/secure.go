@@ -34,6 +34,15 @@ func (n *Node) joinByToken(ctx context.Context) {
 	}
 }
 
+// checkDoor fails if a private node would refuse everybody, itself included.
+func (n *Node) checkDoor() error {
+	if n.Door().Shut() && !trust.KernelNamesOwners(n.options.Node.Listen) {
+		return errors.New("the kernel does not report the owners of sockets, so the node cannot tell its own user from others: " +
+			"run `modprobe tcp_diag`, or use --insecure to admit all local users")
+	}
+	return nil
+}
+
 // warnOfSecurity says at the start if anybody may do everything, or nobody anything.
 func (n *Node) warnOfSecurity() {
 	if n.options.Node.Net != nil {
@@ -41,6 +50,10 @@ func (n *Node) warnOfSecurity() {
 	}
 	if sec := n.admin.Security(); sec.Warning != "" {
 		n.log.Warn(sec.Warning, "next", sec.Next)
+	}
+	openToLocals := trust.Loopback(n.options.Node.Listen) && n.Door() == nil && n.Trust().Mode() == state.SecurityOff
+	if openToLocals && !n.options.Node.Insecure {
+		n.log.Warn("every local user has full access to this node", "next", "restart it with --allow-user root, or with the users of its guests")
 	}
 	if n.options.Node.Secure && n.Cluster() == "" && !trust.KernelNamesOwners(n.options.Node.Listen) {
 		n.log.Warn("the kernel does not report the owners of sockets, so this new node refuses root too", "next", "run `modprobe tcp_diag`, and allow this daemon AF_NETLINK")

@@ -18,8 +18,8 @@ import (
 type Reach int
 
 const (
-	// ReachLocal admits the node's own user by the unix socket. It admits loopback too, unless NBD
-	// by TCP is off or restricted.
+	// ReachLocal admits the node's own user by the unix socket. It admits on loopback those whom
+	// the node's own port admits, unless NBD by TCP is off or restricted.
 	ReachLocal Reach = iota
 	ReachAll
 	ReachNone
@@ -79,6 +79,9 @@ func (n *Node) admitSheepdog(nc net.Conn) error {
 	caller := gate.NBDCaller(nc.RemoteAddr(), nc.LocalAddr(), nil, false)
 	caller.Via, caller.Unproven = "sheepdog", false // its own option opens this protocol to loopback
 	err := n.options.admitSheepdog(nc)
+	if err == nil && nc.LocalAddr().Network() != "unix" && n.options.Sheepdog != ReachAll {
+		err = n.Door().Admit(nc.RemoteAddr(), nc.LocalAddr())
+	}
 	// The protocol can delete disks, so a secure node opens it to loopback only if it is told to.
 	allowed := nc.LocalAddr().Network() == "unix" || caller.Admitted != "" && n.options.Sheepdog == ReachAll
 	if gate.Security() == state.RequireTLS && !allowed {

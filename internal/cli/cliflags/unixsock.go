@@ -54,13 +54,7 @@ func parseOwner(text string) (uid, gid int, err error) {
 	if owner == "" && group == "" || both && group == "" {
 		return 0, 0, errors.New("use USER, USER:GROUP or :GROUP")
 	}
-	if uid, err = id(owner, func(name string) (string, error) {
-		u, err := user.Lookup(name)
-		if err != nil {
-			return "", err
-		}
-		return u.Uid, nil
-	}); err != nil {
+	if uid, err = id(owner, lookupUser); err != nil {
 		return 0, 0, err
 	}
 	gid, err = id(group, func(name string) (string, error) {
@@ -87,4 +81,12 @@ func id(text string, lookup func(string) (string, error)) (int, error) {
 	}
 	n, err := strconv.Atoi(number)
 	return n, err
+}
+
+func lookupUser(name string) (string, error) {
+	u, err := user.Lookup(name)
+	if err != nil {
+		return "", err
+	}
+	return u.Uid, nil
 }

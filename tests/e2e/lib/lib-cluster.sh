@@ -40,6 +40,8 @@ node_start() {
   local n=$1; shift
   local insecure=${NET:+--nbd-insecure}
   [[ " $* ${node_flags[$n]:-} " != *" --"@(secure|join-token)* ]] || insecure=
+  # Older releases ignore the variable, and would refuse the option.
+  [[ $(addr "$n") = 127.* ]] || local -x SHEEP_INSECURE=1
   mkdir -p "$(node_dir "$n")"
   echo "=== start $(date +%T.%N)" >>"$W/n$n.log"
   $(inside "$n") sheep daemon "$(node_dir "$n")${more_dirs[$n]:-}" --listen "$(addr "$n"):7000" --gossip-port 7946 --join "${JOIN:-$(addr 1),$(addr 2),$(addr 3)}" \

@@ -43,9 +43,9 @@ browse(url, async (open) => {
     await foreign.close();
   }
 
-  console.log("a foreign name for the node gets no buttons, and is refused");
+  console.log("a foreign name for the node is refused");
   const rebound = await open(screens.desktop, "http://other.test:7000/");
-  await rebound.getByText("Read-only").waitFor();
+  await rebound.getByText("is not a name of this node").waitFor();
   assert.equal(await rebound.locator("main button").count(), 0);
   assert.equal(await createFrom(rebound, "/"), 403);
   assert.deepEqual(await names(), ["own"]);
