@@ -46,7 +46,7 @@ func (g *Gate) Frame(c *Caller, f *wire.Frame, current bool) (wire.Status, []byt
 		need = Node
 	}
 	if g.relayed(c) {
-		return wire.StatusBehind, []byte("this program has not obtained root's certificate from the local node")
+		return wire.StatusBehind, []byte("this program has not obtained root's certificate from the local node; in a container it needs a token")
 	}
 	r, err := g.Require(m, c, need)
 	if err == nil && !r.Limited() {
