@@ -120,6 +120,11 @@ func TestAnyDoubtMeansTLSOverTCP(t *testing.T) {
 		"another cluster's node": func(t *testing.T, a *testNode) {
 			onLoopback(t).serveLocal(must(a.ListenLocal()))
 		},
+		"another node of the cluster, by a relay": func(t *testing.T, a *testNode) {
+			b := (&testNode{r: a.r, name: "b", cutOff: true}).start("127.0.0.1:0")
+			must(b.Join(t.Context(), a.token()))
+			b.serveLocal(must(a.ListenLocal()))
+		},
 		"another user listens": func(t *testing.T, a *testNode) {
 			if os.Geteuid() != 0 {
 				t.Skip("needs root")
