@@ -265,7 +265,7 @@ func (r *restoreReport) preview(m *state.Map, settings bool) error {
 
 // failure is the command's error. It repeats no reason that its reader has seen in a row.
 func (r *restoreReport) failure(of int) error {
-	if len(r.failed) > 0 && r.style == output.Text && sameFile(r.s.stdout, r.s.waits.Unwrap()) {
+	if len(r.failed) > 0 && r.style == output.Text && sameFile(r.s.stdout, r.s.stderr) {
 		var names []string
 		for _, row := range r.rows {
 			if row.Error != "" {

@@ -4,10 +4,8 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"os/signal"
 	"slices"
 	"strings"
-	"syscall"
 	"time"
 
 	"github.com/urfave/cli/v2"
@@ -25,7 +23,7 @@ var tryDamagedFlag = &cli.BoolFlag{Name: "try-damaged", Usage: "read a backup th
 var restoredClassFlag = &cli.StringFlag{Name: classFlag.Name, DefaultText: "that of the original", Usage: classFlag.Usage}
 
 func (s *shell) backupRestoreCommand() *command {
-	return &command{Command: cli.Command{Name: "restore", Usage: "restore one VDI, or all, from backups", Action: untilHangup(s.backupRestore),
+	return &command{Command: cli.Command{Name: "restore", Usage: "restore one VDI, or all, from backups", Action: s.backupRestore,
 		Description: "Restores the VDI NAME under the name NEW, or under its own. With --all, restores every VDI that existed at the time, " +
 			"or those that match the names and patterns after the target. Repeat the command to continue after an interruption.", Flags: withAsk(withArchive(
 			&cli.StringFlag{Name: "at", DefaultText: "the newest", Usage: "use the last backup up to `TIME`: '2026-12-20 18:00', '2 hours ago', 2026-12-20, or as `sheep backup list` shows it"},
@@ -38,19 +36,6 @@ func (s *shell) backupRestoreCommand() *command {
 		Args: []argument{archiveArg, optional(archivedArg), optional(newArg)}, OwnCount: true,
 		Examples: []string{"sheep backup restore /mnt/backup db db-old --at 2026-12-20", "sheep backup restore /mnt/backup --all --settings",
 			"sheep backup restore /mnt/backup --all 'shop-*'"}}
-}
-
-// untilHangup lets a closed terminal interrupt a reader, which then releases its holds. Under nohup
-// the signal stays ignored.
-func untilHangup(action cli.ActionFunc) cli.ActionFunc {
-	return func(c *cli.Context) error {
-		if !signal.Ignored(syscall.SIGHUP) {
-			ctx, stop := signal.NotifyContext(c.Context, syscall.SIGHUP)
-			defer stop()
-			c.Context = ctx
-		}
-		return action(c)
-	}
 }
 
 func (s *shell) backupRestore(c *cli.Context) error {

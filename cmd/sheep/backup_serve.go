@@ -20,7 +20,7 @@ func (s *shell) backupServeCommand() *command {
 	flags := withArchive(
 		&cli.StringFlag{Name: "socket", TakesFile: true, Aliases: []string{"k"}, Usage: "listen on the unix socket `PATH` (required)"},
 		&cli.StringFlag{Name: "at", DefaultText: "the newest", Usage: "serve the last backup up to `TIME`"}, tryDamagedFlag)
-	return &command{Command: cli.Command{Name: "serve", Usage: "export a backup read-only over NBD", Action: untilHangup(s.backupServe),
+	return &command{Command: cli.Command{Name: "serve", Usage: "export a backup read-only over NBD", Action: s.backupServe,
 		Description: "The command needs no cluster, and runs until it is interrupted. The export's name is NAME or empty.",
 		Flags:       append(append(flags, cliflags.Socket("")...), cliflags.Key()...)},
 		Args: []argument{archiveArg, archivedArg}, Examples: []string{"sheep backup serve /mnt/backup db --at 2026-12-20 -k /run/db.sock"}}

@@ -19,6 +19,7 @@ import (
 	"github.com/sheepdog-go/sheepdog/cluster/trust"
 	"github.com/sheepdog-go/sheepdog/internal/cli/cmdline"
 	"github.com/sheepdog-go/sheepdog/internal/cli/output"
+	"github.com/sheepdog-go/sheepdog/vdi/image"
 )
 
 // joinTokenBytesMax bounds what is read as a join token.
@@ -98,7 +99,7 @@ func (s *shell) joinTokenDelete(c *cli.Context) error {
 }
 
 func (s *shell) clusterJoin(c *cli.Context) error {
-	token, err := s.joinTokenArgument(c.Args().First())
+	token, err := s.joinTokenArgument(c.Context, c.Args().First())
 	if err != nil {
 		return err
 	}
@@ -111,9 +112,9 @@ func (s *shell) clusterJoin(c *cli.Context) error {
 }
 
 // joinTokenArgument reads a token, or stdin for "-".
-func (s *shell) joinTokenArgument(text string) (*trust.Token, error) {
+func (s *shell) joinTokenArgument(ctx context.Context, text string) (*trust.Token, error) {
 	if text == "-" {
-		return readJoinToken(s.input())
+		return readJoinToken(image.Interruptible(ctx, s.input(), joinTokenBytesMax))
 	}
 	return readJoinToken(strings.NewReader(text))
 }

@@ -41,9 +41,15 @@ func (s *shell) confirm(c *cli.Context, lines ...string) error {
 // answerBytesMax ends an answer that has no line break.
 const answerBytesMax = 256
 
-// saysYes reads one line of the input, and leaves the rest for the next question or program.
 func (s *shell) saysYes(ctx context.Context) bool {
 	defer s.waits.Await(waiting.For("a yes on standard input; -f skips the question"))()
+	word := strings.ToLower(s.answer(ctx))
+	return word == "yes" || word == "y" && terminal(s.in)
+}
+
+// answer reads one line of the input, and leaves the rest for the next question or program. It
+// returns "" when ctx ends.
+func (s *shell) answer(ctx context.Context) string {
 	answer := make(chan string, 1)
 	go func() {
 		var line []byte
@@ -52,13 +58,13 @@ func (s *shell) saysYes(ctx context.Context) bool {
 				break
 			}
 		}
-		answer <- strings.ToLower(strings.TrimSpace(string(line)))
+		answer <- strings.TrimSpace(string(line))
 	}()
 	select {
-	case word := <-answer:
-		return word == "yes" || word == "y" && terminal(s.in)
+	case line := <-answer:
+		return line
 	case <-ctx.Done():
-		return false
+		return ""
 	}
 }
 

@@ -307,7 +307,7 @@ func hostDir() hostdir.Dir {
 // daemon runs a node until it is told to stop.
 func (s *shell) daemon(c *cli.Context) error {
 	s.becomeService()
-	defer stopOnHangup(c)()
+	dieOnHangup()
 	o, err := daemonOptions(c)
 	if err != nil {
 		return err

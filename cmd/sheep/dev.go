@@ -122,7 +122,6 @@ func (o *devOptions) admitted() string {
 // dev runs a cluster until it is told to stop.
 func (s *shell) dev(c *cli.Context) error {
 	s.becomeService()
-	defer stopOnHangup(c)()
 	o, err := parseDev(c)
 	if err != nil {
 		return err

@@ -24,6 +24,8 @@ const (
 	exitFull    = 4
 	exitMissing = 5
 	exitUsage   = 64
+
+	exitNoReader = 128 + int(syscall.SIGPIPE) // as a shell reports other programs in a pipe
 )
 
 // coded is an error that knows its exit code; text "" prints nothing.

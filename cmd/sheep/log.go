@@ -21,8 +21,8 @@ func logFlags(level string) []cli.Flag {
 // becomeService is the first step of a command that runs until it is stopped. Its standard output
 // and standard error are logs from now on: no reader can end the command or make it wait.
 func (s *shell) becomeService() {
-	out, errs := logsink.New(s.stdout), logsink.New(s.waits.Unwrap())
-	s.stdout, s.logs = out, []*logsink.Writer{out, errs}
+	out, errs := logsink.New(s.stdout), logsink.New(s.stderr)
+	s.stdout, s.stderr, s.logs = out, errs, []*logsink.Writer{out, errs}
 	s.out.Reset(s.waits.Output(out))
 	s.waits.Redirect(errs)
 }

@@ -8,15 +8,14 @@ import (
 	"fmt"
 	"io"
 	"os"
-	"os/signal"
 	"slices"
 	"strings"
-	"syscall"
 
 	"github.com/urfave/cli/v2"
 
 	"github.com/sheepdog-go/sheepdog/cluster/state"
 	"github.com/sheepdog-go/sheepdog/internal/cli/cmdline"
+	"github.com/sheepdog-go/sheepdog/internal/cli/interrupt"
 	"github.com/sheepdog-go/sheepdog/internal/cli/nodes"
 	"github.com/sheepdog-go/sheepdog/internal/cli/waiting"
 	"github.com/sheepdog-go/sheepdog/internal/version"
@@ -24,21 +23,23 @@ import (
 
 func main() {
 	nodes.DropComments()
-	ctx, stop := signal.NotifyContext(context.Background(), syscall.SIGINT, syscall.SIGTERM)
+	ctx, stop := interrupt.Context()
 	code := run(ctx, os.Args, os.Stdin, os.Stdout, os.Stderr)
 	stop()
 	os.Exit(code)
 }
 
 // outBytes is what is printed at once. A reader that has seen enough (grep -q, head) then does not
-// kill the program in mid-answer.
+// end the program in mid-answer.
 const outBytes = 64 << 10
 
 // run is the whole program but for the process: it returns the exit code.
 func run(ctx context.Context, line []string, in io.Reader, out, errs io.Writer) int {
-	waits := waiting.Start(errs, waiting.For("this command's files, drives or servers"))
-	buffered := bufio.NewWriterSize(waits.Output(out), outBytes)
-	s := &shell{in: in, out: buffered, err: waits, stdout: out, waits: waits}
+	ctx, end := context.WithCancelCause(ctx)
+	defer end(nil)
+	waits := waiting.Start(interrupt.Output(ctx, end, errs), waiting.For("this command's files, drives or servers"))
+	buffered := bufio.NewWriterSize(waits.Output(interrupt.Output(ctx, end, out)), outBytes)
+	s := &shell{in: in, out: buffered, err: waits, stdout: out, stderr: errs, waits: waits}
 	defer s.flushLogs()
 	app := s.app(programName(line))
 	var err error
@@ -48,6 +49,9 @@ func run(ctx context.Context, line []string, in io.Reader, out, errs io.Writer) 
 	waits.Stop()
 	if flushed := buffered.Flush(); err == nil && flushed != nil {
 		err = systemf("write the output: %w", flushed)
+	}
+	if errors.Is(context.Cause(ctx), interrupt.ErrNoReader) {
+		return exitNoReader
 	}
 	if errors.Is(err, state.ErrUnformatted) && !s.dog {
 		err = fmt.Errorf("%w; %s", err, nodes.FormatHint)

@@ -9,6 +9,7 @@ import (
 	"fmt"
 	"io"
 	"io/fs"
+	"math"
 	"slices"
 	"strconv"
 	"strings"
@@ -236,8 +237,9 @@ func (s *shell) originalRestore(c *cli.Context) error {
 			return err
 		}
 		var begun bytes.Buffer
-		r, err := backup.NewReader(bufio.NewReader(io.TeeReader(s.input(), &begun)))
-		s.in = io.MultiReader(&begun, s.in)
+		in := image.Interruptible(ctx, s.input(), math.MaxInt64)
+		r, err := backup.NewReader(bufio.NewReader(io.TeeReader(in, &begun)))
+		s.in = io.MultiReader(&begun, in)
 		if err == nil && r.Head.Base != "" && r.Head.Base != m.OriginOf(base) {
 			return fmt.Errorf("this backup holds what changed since %s, and %s is not that snapshot or a restore of it", r.Head.BaseName, base.Address())
 		}

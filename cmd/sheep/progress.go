@@ -36,7 +36,7 @@ type progress struct {
 func (s *shell) newProgress(what string, bytes bool) *progress {
 	p := &progress{what: what, bytes: bytes, out: s.err, last: time.Now(), waits: s.waits}
 	if terminal(s.err) {
-		p.pool = mpb.New(mpb.WithOutput(s.waits.Unwrap()), mpb.WithWidth(64), mpb.WithAutoRefresh())
+		p.pool = mpb.New(mpb.WithOutput(s.stderr), mpb.WithWidth(64), mpb.WithAutoRefresh())
 		p.waits.Display(p.pool)
 	}
 	return p
@@ -53,10 +53,12 @@ func (p *progress) set(done, total int64) {
 	}
 	if p.pool != nil {
 		if p.bar == nil {
-			p.bar = p.begin(total)
+			p.bar, _ = p.begin(total) // fails if the terminal has closed
 		}
-		p.bar.SetTotal(total, false)
-		p.bar.SetCurrent(done)
+		if p.bar != nil {
+			p.bar.SetTotal(total, false)
+			p.bar.SetCurrent(done)
+		}
 		return
 	}
 	if time.Since(p.last) < plainEvery {
@@ -74,16 +76,16 @@ func (p *progress) set(done, total int64) {
 	fmt.Fprintf(p.out, "%s: %d of %d (%.1f%%)\n", p.what, done, total, percent)
 }
 
-func (p *progress) begin(total int64) *mpb.Bar {
+func (p *progress) begin(total int64) (*mpb.Bar, error) {
 	if total == 0 && p.bytes {
-		return p.pool.New(0, mpb.NopStyle(), mpb.PrependDecorators(decor.Name(plain.Text(p.what)+" "), decor.CurrentKibiByte("% .1f")),
+		return p.pool.Add(0, mpb.NopStyle().Build(), mpb.PrependDecorators(decor.Name(plain.Text(p.what)+" "), decor.CurrentKibiByte("% .1f")),
 			mpb.AppendDecorators(decor.AverageSpeed(decor.SizeB1024(0), "% .1f")))
 	}
 	counters, speed := decor.CountersNoUnit("%d / %d"), decor.AverageSpeed(0, "%.0f/s")
 	if p.bytes {
 		counters, speed = decor.CountersKibiByte("% .1f / % .1f"), decor.AverageSpeed(decor.SizeB1024(0), "% .1f")
 	}
-	return p.pool.AddBar(total,
+	return p.pool.Add(total, mpb.BarStyle().Build(),
 		mpb.PrependDecorators(decor.Name(plain.Text(p.what)+" "), counters),
 		mpb.AppendDecorators(decor.Percentage(decor.WC{W: 5}), decor.Name(" "), speed, decor.Name(" "), decor.AverageETA(decor.ET_STYLE_GO)),
 		mpb.BarRemoveOnComplete(),

@@ -1,8 +1,8 @@
 package main
 
 import (
-	"bufio"
 	"cmp"
+	"context"
 	"fmt"
 	"net/netip"
 	"os"
@@ -79,24 +79,24 @@ func (s *shell) setupRequest(c *cli.Context) (r setup.Request, err error) {
 		return r, usagef("Invalid --peer-listen: %v", err)
 	}
 	if terminal(s.in) {
-		r.Choose = s.chooseAddress
+		r.Choose = func(list []setup.Address) (setup.Address, error) { return s.chooseAddress(c.Context, list) }
 	}
 	if c.IsSet("join") {
-		r.Join, err = s.joinTokenArgument(c.String("join"))
+		r.Join, err = s.joinTokenArgument(c.Context, c.String("join"))
 	}
 	return r, err
 }
 
-func (s *shell) chooseAddress(list []setup.Address) (setup.Address, error) {
+func (s *shell) chooseAddress(ctx context.Context, list []setup.Address) (setup.Address, error) {
 	fmt.Fprintln(s.err, "At which address shall the other machines reach this node?")
 	for i, a := range list {
 		fmt.Fprintf(s.err, "  %d: %s\n", i+1, a)
 	}
 	fmt.Fprintf(s.err, "Enter 1 to %d: ", len(list))
-	answer, _ := bufio.NewReader(s.in).ReadString('\n')
-	n, err := strconv.Atoi(strings.TrimSpace(answer))
+	answer := s.answer(ctx)
+	n, err := strconv.Atoi(answer)
 	if err != nil || n < 1 || n > len(list) {
-		return setup.Address{}, fmt.Errorf("'%s' is not one of these numbers", strings.TrimSpace(answer))
+		return setup.Address{}, cmp.Or(ctx.Err(), fmt.Errorf("'%s' is not one of these numbers", answer))
 	}
 	return list[n-1], nil
 }

@@ -37,6 +37,7 @@ type shell struct {
 	out    *bufio.Writer // stdout; flushed at the end
 	err    io.Writer     // takes one line at a time, and escapes it
 	stdout io.Writer     // beneath out
+	stderr io.Writer     // beneath err
 	waits  *waiting.Monitor
 	dog    bool              // called as dog or collie
 	logs   []*logsink.Writer // beneath both streams of a service
@@ -138,11 +139,8 @@ func arguments(c *cli.Context, names ...string) error {
 
 // terminal says whether a stream is one.
 func terminal(stream any) bool {
-	if m, ok := stream.(*waiting.Monitor); ok {
-		stream = m.Unwrap()
-	}
-	if w, ok := stream.(*logsink.Writer); ok {
-		stream = w.Unwrap()
+	if w, ok := stream.(interface{ Unwrap() io.Writer }); ok {
+		return terminal(w.Unwrap())
 	}
 	f, ok := stream.(*os.File)
 	if !ok {

@@ -6,21 +6,14 @@ import (
 	"os/signal"
 	"syscall"
 	"time"
-
-	"github.com/urfave/cli/v2"
 )
 
-// stopOnHangup has a command that runs nodes end cleanly when its terminal closes, unless it runs
-// under nohup. That lasts until stop is called.
-//
-// A service of systemd has no terminal. It dies of the signal and is restarted, whereas after a
-// clean end it would stay down.
-func stopOnHangup(c *cli.Context) (stop func()) {
-	if signal.Ignored(syscall.SIGHUP) || os.Getenv("NOTIFY_SOCKET") != "" {
-		return func() {}
+// dieOnHangup leaves SIGHUP to kill a node that is a service of systemd, which has no terminal. It
+// is restarted then, whereas after a clean end it would stay down.
+func dieOnHangup() {
+	if os.Getenv("NOTIFY_SOCKET") != "" {
+		signal.Reset(syscall.SIGHUP)
 	}
-	c.Context, stop = signal.NotifyContext(c.Context, syscall.SIGHUP)
-	return stop
 }
 
 // sameSignal is how long a signal may be followed by another one that means the same: some who send

@@ -7,6 +7,7 @@ import (
 	"errors"
 	"fmt"
 	"io/fs"
+	"math"
 	"os"
 	"strings"
 
@@ -17,6 +18,7 @@ import (
 	"github.com/sheepdog-go/sheepdog/internal/cli/cmdline"
 	"github.com/sheepdog-go/sheepdog/internal/durable"
 	"github.com/sheepdog-go/sheepdog/vdi/backup"
+	"github.com/sheepdog-go/sheepdog/vdi/image"
 )
 
 // partSuffix marks a file that is not whole yet.
@@ -179,7 +181,7 @@ func (s *shell) restoreFile(ctx context.Context, t *backup.Target, name, file st
 		defer f.Close()
 		from = f
 	}
-	in := bufio.NewReaderSize(from, chunkBytes)
+	in := bufio.NewReaderSize(image.Interruptible(ctx, from, math.MaxInt64), chunkBytes)
 	for more := true; more; {
 		head, err := s.restoreOne(ctx, t, name, in)
 		switch {

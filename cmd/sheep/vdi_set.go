@@ -15,6 +15,7 @@ import (
 	"github.com/sheepdog-go/sheepdog/internal/cli/cmdline"
 	"github.com/sheepdog-go/sheepdog/internal/cli/output"
 	"github.com/sheepdog-go/sheepdog/internal/plain"
+	"github.com/sheepdog-go/sheepdog/vdi/image"
 )
 
 // diskSettingsHelp is what `vdi set -h` says of keys and values.
@@ -127,7 +128,7 @@ func (s *shell) vdiSetattr(c *cli.Context) (err error) {
 	case c.Bool("delete"):
 		return perform(s, c, what, (*manage.Client).DeleteAttribute, manage.AttributeRequest{Name: r.Name, Key: r.Key})
 	case c.NArg() < 3:
-		if r.Base64, err = io.ReadAll(io.LimitReader(s.input(), state.AttributesMax+1)); err != nil {
+		if r.Base64, err = io.ReadAll(io.LimitReader(image.Interruptible(c.Context, s.input(), state.AttributesMax+1), state.AttributesMax+1)); err != nil {
 			return systemf("read the attribute's value: %w", err)
 		}
 	default:

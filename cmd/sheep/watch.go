@@ -73,7 +73,7 @@ func (s *shell) clusterWatch(c *cli.Context) error {
 	poller := &watch.Poller{Addrs: append(addrs, otherNodes(c, addrs[0])...), Dial: nodes.Admin}
 	defer poller.Close()
 	cfg.Poll = poller.Poll
-	cfg.Deliver = watch.Program{Args: args, Style: style(c), Stdout: s.stdout, Stderr: s.waits.Unwrap(), Limit: watch.ProgramLimit}.Deliver
+	cfg.Deliver = watch.Program{Args: args, Style: style(c), Stdout: s.stdout, Stderr: s.stderr, Limit: watch.ProgramLimit}.Deliver
 	s.waits.Stop()
 	if err := watch.Run(c.Context, cfg); err != nil {
 		return systemf("Cannot use the state file: %v; name another with --state", err)
