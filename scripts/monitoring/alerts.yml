@@ -206,8 +206,16 @@ groups:
           summary: "A resync or another background job makes no progress"
           description: "`sheep status --all` says what it waits for."
 
+      # increase() misses the errors that a counter has at its first scrape. They are recent,
+      # unless Prometheus itself has only just begun to scrape the job.
       - alert: RequestsFail
-        expr: sum by (job, vdi) (increase(sheepdog_vdi_request_errors_total[10m])) > 0
+        expr: >-
+          sum by (job, vdi) (
+            (sheepdog_vdi_request_errors_total
+              unless last_over_time(sheepdog_vdi_request_errors_total[1d] offset 10m)
+              and on (job) up offset 10m)
+            or increase(sheepdog_vdi_request_errors_total[10m])
+          ) > 0
         labels: {severity: warning}
         annotations:
           summary: "Requests to VDI {{ $labels.vdi }} fail"

@@ -242,6 +242,24 @@ tests:
               summary: "Requests to VDI db fail"
               description: "The log of the node or of the sheep-nbd that serves it says why."
 
+  # Errors before the first scrape of db count. Those of old are from before a gap in the scrapes.
+  - interval: 1m
+    input_series:
+      - {series: 'up{job="sheepdog",instance="a:7000"}', values: 1x60}
+      - {series: 'sheepdog_vdi_request_errors_total{job="sheepdog",instance="h:9000",vdi="db",op="write"}', values: _x30 2x30}
+      - {series: 'sheepdog_vdi_request_errors_total{job="sheepdog",instance="h:9001",vdi="web",op="write"}', values: _x30 0x30}
+      - {series: 'sheepdog_vdi_request_errors_total{job="sheepdog",instance="a:7000",vdi="old",op="write"}', values: 5x4 _x25 5x30}
+    alert_rule_test:
+      - {alertname: RequestsFail, eval_time: 2m, exp_alerts: []}
+      - alertname: RequestsFail
+        eval_time: 30m
+        exp_alerts:
+          - exp_labels: {severity: warning, job: sheepdog, vdi: "db"}
+            exp_annotations:
+              summary: "Requests to VDI db fail"
+              description: "The log of the node or of the sheep-nbd that serves it says why."
+      - {alertname: RequestsFail, eval_time: 41m, exp_alerts: []}
+
   - interval: 1m
     input_series:
       - {series: 'sheepdog_nbd_tls_certificate_expiration_timestamp_seconds{job="sheepdog",instance="a:7000"}', values: 1210170x40}
