@@ -331,7 +331,9 @@ func (s *shell) daemon(c *cli.Context) error {
 		log.Debug("cannot reduce the timer slack", "err", err)
 	}
 	defer membudget.Limit(o.MemoryBytes, "restart it with a larger --memory", log)()
+	started := sdnotify.Starting()
 	n, err := daemon.Start(c.Context, *o, log)
+	started()
 	if errors.Is(err, node.ErrExposed) {
 		return usagef("Failed to start the node: %v", err)
 	}
