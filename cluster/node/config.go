@@ -55,6 +55,8 @@ type Config struct {
 	Events bool
 	// FixedVNodes has VNodes decide the node's share even if it is state.DefaultVNodes.
 	FixedVNodes bool
+	// CheckNewDrive may refuse a real directory before the node first keeps anything in it.
+	CheckNewDrive func(dir string) error
 	// Class is that of the node's drives, unless an operator gives one another; "": detected.
 	Class string
 

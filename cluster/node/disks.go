@@ -172,7 +172,7 @@ func (ds *disks) takeDir(ctx context.Context, dir string) (string, error) {
 	case err != nil:
 		return "", err
 	case id.Disk == "":
-		if err := s.refuseInstead(dir); err != nil {
+		if err := cmp.Or(s.refuseInstead(dir), s.refuseNew(dir)); err != nil {
 			return "", err
 		}
 	case slices.Contains(self.Gone, id.Disk):

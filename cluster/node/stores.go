@@ -24,7 +24,8 @@ import (
 
 // stores are the node's disks. They are opened, or made, once the node belongs to a cluster.
 type stores struct {
-	prepare func(*objstore.Store) error // if set, runs on each store that is opened
+	prepare  func(*objstore.Store) error // if set, runs on each store that is opened
+	checkNew func(dir string) error      // Config.CheckNewDrive
 
 	cfg     objstore.Config
 	named   []string // the directories that the node was started with
@@ -83,7 +84,7 @@ func (d *disk) usable() bool {
 // a store can live in each.
 func newStores(cfg Config, self *dir) (*stores, error) {
 	s := &stores{cfg: cfg.Store, self: self, gateway: cfg.VNodes == 0, boot: cfg.BootID, log: cfg.Logger, locks: map[string]io.Closer{}, opMu: make(opMutex, 1), incMu: make(opMutex, 1),
-		replaceFlag: cfg.Replace, class: cfg.Class}
+		replaceFlag: cfg.Replace, class: cfg.Class, checkNew: cfg.CheckNewDrive}
 	for _, d := range cfg.Dirs {
 		if s.cfg.FS == nil {
 			if abs, err := filepath.Abs(d); err == nil {
@@ -107,13 +108,31 @@ func (s *stores) claimAll() error {
 	if err != nil {
 		return err
 	}
+	if self := s.self.get(); self.Cluster == "" || self.Replacing { // a witness keeps its votes there
+		if err := s.refuseNew(s.named[0]); err != nil {
+			return err
+		}
+	}
 	for _, f := range disks {
+		if f.disk == "" {
+			if err := s.refuseNew(f.dir); err != nil {
+				return err
+			}
+		}
 		// A drive that does not work, a read-only one for example, fails when it is opened.
 		if err := s.claim(f.dir); err != nil && (f.disk == "" || f.dir == s.named[0] || !vfs.DriveError(err)) {
 			return err
 		}
 	}
 	return nil
+}
+
+// refuseNew says why a directory that holds nothing of this node yet must not be used.
+func (s *stores) refuseNew(dir string) error {
+	if s.checkNew == nil || s.cfg.FS != nil {
+		return nil
+	}
+	return s.checkNew(dir)
 }
 
 // claim locks a directory, and sees whether objects can live there. The node's own is locked

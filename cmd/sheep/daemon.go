@@ -76,6 +76,7 @@ func (s *shell) daemonCommand() *command {
 			&cli.IntFlag{Name: "vnodes", Value: state.DefaultVNodes, Usage: "fix the node's share of the data, where 64 is an average node's; without this flag it follows the drives; 0 is the same as --witness"},
 			&cli.BoolFlag{Name: "witness", Usage: "store no data; the node still votes, so that two other nodes or rooms can fail over, and it can export VDIs"},
 			&cli.StringFlag{Name: "class", Usage: "the `CLASS` of the node's drives, such as ssd or hdd (default: detected for each drive)"},
+			&cli.BoolFlag{Name: "unsafe-drives", EnvVars: []string{"SHEEP_UNSAFE_DRIVES"}, Usage: "accept new drives that can lose flushed writes in a power failure, such as tmpfs, or ext4 without a journal"},
 			&cli.StringFlag{Name: "memory", Usage: "memory budget: caches and buffers follow this `SIZE`, at least 256M (default: a quarter of the machine's memory or half of the cgroup's limit, at most 16G)"},
 		}, slices.Concat(cliflags.Socket("nbd-"), certs.Flags("nbd-"), cliflags.Key(), logFlags("info"))...)},
 		Topic: "Running a cluster", Args: []argument{{Name: "DIR", Help: "a data directory, one for each drive", Complete: cmdline.Dirs, Optional: true}},
@@ -96,7 +97,7 @@ func daemonOptions(c *cli.Context) (*daemon.Options, error) {
 	if err := state.CheckDriveClass(o.Node.Class); err != nil && c.IsSet("class") {
 		return nil, usagef("%v", err)
 	}
-	o.Node.Store.HangTimeout = c.Duration("disk-timeout")
+	o.Node.Store.HangTimeout, o.UnsafeDrives = c.Duration("disk-timeout"), c.Bool("unsafe-drives")
 	if exe, err := os.Executable(); err == nil {
 		o.Node.Guardian = []string{exe, guardianName}
 	}

@@ -36,6 +36,8 @@ type Options struct {
 	NVMe         string // HOST:PORT where NVMe hosts connect; "": nowhere
 	NVMeInsecure bool   // NVMe may be beyond loopback
 
+	UnsafeDrives bool // new drives may be such that a power failure loses flushed writes
+
 	// MemoryBytes is a budget from which the sizes of caches and buffers follow (memory.go). With 0
 	// each has its own default.
 	MemoryBytes int64

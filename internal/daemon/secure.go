@@ -77,6 +77,7 @@ func (n *Node) warnOfWeaknesses() {
 // systemd has passed: the status warns of the ports that the cluster map lists.
 func (o *Options) nodeConfig(listeners []net.Listener) (cfg node.Config, err error) {
 	cfg = o.Node
+	cfg.CheckNewDrive = o.checkNewDrive
 	cfg.OpenProtocol = o.Sheepdog == ReachAll
 	for _, l := range listeners {
 		if cfg.NBD == "" && l.Addr().Network() == "tcp" {

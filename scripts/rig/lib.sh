@@ -6,6 +6,8 @@ repo=$(cd "$rig_src/../.." && pwd)
 # What takes long to build (guest kernel, disk image) is kept here between runs.
 RIG=${RIG:-${XDG_CACHE_HOME:-$HOME/.cache}/sheepdog-rig}
 mkdir -p "$RIG"
+# Tests keep their nodes on whatever file system the machine has, and on tmpfs.
+export SHEEP_UNSAFE_DRIVES=1
 
 die() { echo "$(basename "$0"): $*" >&2; exit 1; }
 

@@ -82,6 +82,31 @@ var (
 // servers, and are not collected.
 func Matters(option string) bool { return optionFlaws[option].why != "" }
 
+// LosesWrites says why a power failure can lose the flushed writes of a drive, and how to repair
+// that. Both are "" if nothing is known against the drive.
+func LosesWrites(d manage.DriveProbe) (why, remedy string) {
+	if fileSystemFlaws[d.FileSystem] == volatile {
+		return fmt.Sprintf("is on %s, which %s", d.FileSystem, volatile.why), "use ext4 or XFS"
+	}
+	if d.NeedsJournal {
+		return fmt.Sprintf("is on %s without a journal, which %s", d.FileSystem, noFlush.why), addJournal(d)
+	}
+	for _, option := range d.Options {
+		if optionFlaws[option] == noFlush {
+			return fmt.Sprintf("is mounted with %s, which %s", option, noFlush.why), remount(d, option)
+		}
+	}
+	return "", ""
+}
+
+func addJournal(d manage.DriveProbe) string {
+	return "unmount " + d.MountPoint + ", and add a journal with `tune2fs -j DEVICE`"
+}
+
+func remount(d manage.DriveProbe, option string) string {
+	return fmt.Sprintf("mount %s without %s, and correct /etc/fstab", d.MountPoint, option)
+}
+
 func (e *examiner) fileSystems() string {
 	const move = "move its data to ext4 or XFS on a drive of its own, " + health.ReplaceDrive
 	types := map[string]bool{}
@@ -98,12 +123,12 @@ func (e *examiner) fileSystems() string {
 				e.found(note, move, "drive %s of %s is on the root file system, which guests can fill", d.Path, n.Title())
 			}
 			if d.NeedsJournal {
-				e.found(noFlush.severity, "stop the node, unmount "+d.MountPoint+", and add a journal with `tune2fs -j DEVICE`",
+				e.found(noFlush.severity, "stop the node, "+addJournal(d),
 					"drive %s of %s is on %s without a journal, which %s", d.Path, n.Title(), d.FileSystem, noFlush.why)
 			}
 			for _, option := range d.Options {
 				if f, ok := optionFlaws[option]; ok && f.affects(n) {
-					e.found(f.severity, fmt.Sprintf("mount %s without %s, and correct /etc/fstab", d.MountPoint, option),
+					e.found(f.severity, remount(d, option),
 						"drive %s of %s is mounted with %s, which %s", d.Path, n.Title(), option, f.why)
 				}
 			}
