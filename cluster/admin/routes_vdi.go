@@ -20,7 +20,7 @@ func (s *Server) vdiRoutes() []route {
 		operation(s, "POST /v1/vdis/{name}/rename", "renameVDI", operator, "Rename a VDI and its snapshots", m.RenameVDI, forTenants),
 		operation(s, "POST /v1/vdis/{name}/resize", "resizeVDI", operator, "Make a VDI larger", m.ResizeVDI, lenient, forTenants),
 		operation(s, "POST /v1/vdis/{name}/shrink", "shrinkVDI", operator, "Cut off the end of a VDI that is not in use", m.ShrinkVDI, asks, long),
-		operation(s, "POST /v1/vdis/{name}/settings", "configureVDI", operator, "Change settings of a VDI", m.ConfigureVDI, forTenants),
+		operation(s, "POST /v1/vdis/{name}/settings", "configureVDI", operator, "Change settings of a VDI", m.ConfigureVDI, asks, forTenants),
 		operation(s, "PUT /v1/vdis/{name}/shared", "shareVDI", operator, "Let several clients write a VDI at once", m.ShareVDI, forTenants),
 		operation(s, "DELETE /v1/vdis/{name}/shared", "unshareVDI", operator, "Limit a VDI to one writer at a time", m.UnshareVDI, forTenants),
 		operation(s, "POST /v1/vdis/{name}/key", "changeKey", operator, "Replace the wrapped data key of an encrypted VDI", m.ChangeKey, long, forTenants),

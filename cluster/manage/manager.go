@@ -49,8 +49,8 @@ type Manager struct {
 // Observer is the caller's side of an operation. Each function may be nil, and is never called
 // concurrently by one operation.
 type Observer struct {
-	// Confirm is called before a step that destroys data or lowers redundancy. An error stops the
-	// operation. If Confirm is nil, the operation continues.
+	// Confirm is called before a step that destroys data, lowers redundancy, or gives data to
+	// other users. An error stops the operation. If Confirm is nil, the operation continues.
 	Confirm func(Notice) error
 	// Doubt is Confirm for a step that is risky but destroys nothing.
 	Doubt    func(Notice) error

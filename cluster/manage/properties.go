@@ -30,14 +30,14 @@ func (m *Manager) ConfigureVDI(ctx context.Context, r SettingsRequest) (VDI, err
 			return VDI{}, malformed(err)
 		}
 	}
-	if err := m.doubtShorterRule(ctx, r.Name, cmd.SetVDI.Settings[state.SnapshotsSetting]); err != nil {
+	if err := m.confirmShorterRule(ctx, r.Name, cmd.SetVDI.Settings[state.SnapshotsSetting]); err != nil {
 		return VDI{}, err
 	}
 	return m.changeVDI(ctx, nil, r.Name, cmd)
 }
 
-// doubtShorterRule names the snapshots that a VDI's new rule would delete.
-func (m *Manager) doubtShorterRule(ctx context.Context, name, rule string) error {
+// confirmShorterRule names the snapshots that a VDI's new rule would delete.
+func (m *Manager) confirmShorterRule(ctx context.Context, name, rule string) error {
 	next, err := retain.ParseSchedule(rule)
 	if err != nil || rule == "" {
 		return nil
@@ -52,7 +52,7 @@ func (m *Manager) doubtShorterRule(ctx context.Context, name, rule string) error
 	if len(expired) == 0 {
 		return nil
 	}
-	return m.doubt("", "This rule replaces the previous one, and will permanently delete %s (%s).", Snapshots(len(expired)), addressesOf(expired))
+	return m.confirm("", "This rule replaces the previous one, and will permanently delete %s (%s).", Snapshots(len(expired)), addressesOf(expired))
 }
 
 // expiredBy returns the snapshots that a change of the rule deletes at once, or as soon as new ones

@@ -91,7 +91,7 @@ func (m *Manager) Undelete(ctx context.Context, r UndeleteRequest) (VDI, error) 
 	if snapshots {
 		name = it.Last().Trash.Home
 	} else if users := grantees(now, name); users != nil && now.Working(name) == nil {
-		if err := m.doubt("", "These users have a grant for the name %s, and will have access to the data: %s.", name, strings.Join(users, ", ")); err != nil {
+		if err := m.confirm("", "These users have a grant for the name %s, and will have access to the data: %s.", name, strings.Join(users, ", ")); err != nil {
 			return VDI{}, err
 		}
 	}

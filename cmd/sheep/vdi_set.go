@@ -29,7 +29,7 @@ func diskSettingsHelp() string {
 
 func (s *shell) vdiSetCommand() *command {
 	return &command{Command: cli.Command{Name: "set", Usage: "change or list a VDI's settings", ArgsUsage: "NAME [KEY=VALUE]...", Description: diskSettingsHelp(),
-		Flags: withAsk(), Action: s.vdiSet},
+		Flags: withAsk(forceFlag), Action: s.vdiSet},
 		Topic: "Basics",
 		Args: []argument{vdiArg,
 			{Name: "KEY", Help: "one of the settings above, with = and its value", Kind: cmdline.Size, Complete: cmdline.Source{Words: diskSettingKeys}, Optional: true, Repeated: true}},

@@ -82,6 +82,26 @@ func TestDeletionMeetsANewSnapshot(t *testing.T) {
 	})
 }
 
+// A rule that would delete snapshots needs a confirmation, and a longer one needs none.
+func TestShorterRuleAsks(t *testing.T) {
+	Run(t, Options{Nodes: 1, Groups: 1}, func(t *testing.T, w *World) {
+		w.Create("alpha", 1<<20)
+		w.setRule("alpha", "24 hourly", "")
+		w.Until(2*time.Hour, "the rule has two snapshots", func() bool { time.Sleep(time.Minute); return len(w.Map().Snapshots("alpha")) == 2 })
+		no := errors.New("no")
+		a := w.Machine(1).Admin().Observed(manage.Observer{Confirm: func(manage.Notice) error { return no }})
+		for rule, want := range map[string]error{"1 hourly": no, "48 hourly": nil} {
+			_, err := a.ConfigureVDI(w.Ctx, manage.SettingsRequest{Name: "alpha", Settings: map[string]string{"snapshots": rule}})
+			if !errors.Is(err, want) {
+				t.Errorf("%s: %v, not %v", rule, err, want)
+			}
+		}
+		if rule := w.Map().Working("alpha").Settings["snapshots"]; rule != "48 hourly" {
+			t.Errorf("the rule is %q", rule)
+		}
+	})
+}
+
 // A node preallocates, copies and shrinks for a caller that has only HTTP.
 func TestNodeMovesData(t *testing.T) {
 	openAndSecure(t, Options{Groups: 4}, func(t *testing.T, w *World) {
