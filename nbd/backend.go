@@ -223,8 +223,9 @@ type Peer struct {
 	Addr net.Addr
 	TLS  *tls.ConnectionState // nil without TLS
 
-	conn net.Conn // as accepted
-	end  *ending
+	conn    net.Conn // as accepted
+	end     *ending
+	process *foundProcess
 }
 
 // LocalAddr is the address that the client has connected to; nil if it is not known.

@@ -3,10 +3,11 @@ package nbd
 import (
 	"fmt"
 	"net"
+	"sync"
 )
 
-// Client tells a server's clients apart: two connections with the same Client come from the same
-// one, as far as can be seen. It is made for people to read, too.
+// Client names the client of a connection, as far as it can be seen. It is made for people to read,
+// too. Unless [Peer.Process] is known, several programs may have the same name.
 //
 // On this machine a client is a process: the one that connected, even if it has passed the
 // connection on and ended (nbd-client does, to the kernel). Elsewhere it is an address, and the
@@ -15,7 +16,7 @@ import (
 //
 // Call it while the client waits for an answer: later, the process behind TCP may be another.
 func (p Peer) Client() string {
-	if pid := processBehind(p.conn); pid > 0 {
+	if pid := p.Process(); pid > 0 {
 		return fmt.Sprint("process ", pid)
 	}
 	at := addrString(p.Addr)
@@ -26,6 +27,22 @@ func (p Peer) Client() string {
 		return fmt.Sprintf("%s at %s", clip(name), at)
 	}
 	return at
+}
+
+// Process is [ProcessBehind] for the client's connection. It is looked up once, since that may take
+// a search of all processes.
+func (p Peer) Process() int {
+	if p.process == nil {
+		return processBehind(p.conn)
+	}
+	p.process.once.Do(func() { p.process.pid = processBehind(p.conn) })
+	return p.process.pid
+}
+
+// foundProcess keeps the result of Peer.Process.
+type foundProcess struct {
+	once sync.Once
+	pid  int
 }
 
 // ProcessBehind is the process on this machine that made a connection, or 0 if that is unknown.

@@ -64,7 +64,8 @@ type handshake struct {
 }
 
 func newHandshake(s *Server, nc net.Conn) *handshake {
-	h := &handshake{srv: s, raw: nc, nc: nc, rd: bufio.NewReaderSize(nc, 4096), peer: Peer{Addr: nc.RemoteAddr(), conn: nc, end: new(ending)},
+	h := &handshake{srv: s, raw: nc, nc: nc, rd: bufio.NewReaderSize(nc, 4096),
+		peer:    Peer{Addr: nc.RemoteAddr(), conn: nc, end: new(ending), process: new(foundProcess)},
 		options: allowance{free: s.cfg.MaxOptions}}
 	h.ctx, h.cancel = context.WithCancel(s.ctx)
 	h.log = s.log.With("client", addrString(h.peer.Addr))

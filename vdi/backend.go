@@ -108,12 +108,15 @@ func (b *Backend) Info(ctx context.Context, export string) (nbd.ExportInfo, erro
 	if err != nil {
 		return nbd.ExportInfo{}, err
 	}
-	info, _, err := b.info(m, target)
+	info, v, err := b.info(m, target)
 	if errors.Is(err, fs.ErrNotExist) && b.served.Load() != nil {
 		gone := nbd.GoneError(state.Quote(target) + " no longer exists; `sheep vdi list --trash` shows whether it can be restored")
 		err = fmt.Errorf("%w: %w", err, gone)
 	}
 	info.ReadOnly = info.ReadOnly || readOnly
+	if err == nil && hasOneWriter(info, v) {
+		info.MultiConn = clientOf(ctx) != ""
+	}
 	return info, err
 }
 
@@ -137,7 +140,7 @@ func (b *Backend) OpenBy(ctx context.Context, export string,
 	}
 	o := client.OpenOptions{ReadOnly: b.o.ReadOnly || readOnly, Identity: b.o.Identity, Keys: b.o.Keys}
 	peer, known := nbd.PeerFromContext(ctx)
-	o.Tentative = !o.ReadOnly && program.Of(nbd.ProcessBehind(peer.Conn())).IsTool() // G9
+	o.Tentative = !o.ReadOnly && program.Of(peer.Process()).IsTool() // G9
 	d, err := open(ctx, name, snap, o)
 	if m := b.c.Map(); errors.Is(err, fs.ErrInvalid) && !o.ReadOnly && b.offersReadOnly(m, m.Working(name)) {
 		o.ReadOnly = true // only after the refusal, because this map may lack a promotion
@@ -166,8 +169,10 @@ func (b *Backend) OpenBy(ctx context.Context, export string,
 	info.ReadOnly = d.ReadOnly()
 	dev := NewDevice(d)
 	dev.maps, dev.pins, dev.thin = b.c.Map, pinned(m, v), b.o.Thin
-	if !info.ReadOnly && !v.Shared {
-		dev.seat = b.writers.sit(v.Ref(), peer)
+	if hasOneWriter(info, v) {
+		client := clientOf(ctx)
+		info.MultiConn = client != ""
+		dev.seat = b.writers.sit(v.Ref(), client, peer)
 	}
 	context.AfterFunc(ctx, func() {
 		dev.gone.Store(true)
@@ -175,6 +180,8 @@ func (b *Backend) OpenBy(ctx context.Context, export string,
 	})
 	return dev, info, nil
 }
+
+func hasOneWriter(info nbd.ExportInfo, v *state.VDI) bool { return !info.ReadOnly && !v.Shared }
 
 // offersReadOnly says that v is a standby VDI, and that its export is read-only. A server for one
 // VDI refuses it instead: its user has said whether it is to be written.

@@ -30,10 +30,14 @@ import (
 //
 // All states end when the client's last connection to the disk does. A guest that migrates waits
 // for a moment: its new process begins to write before the old one has ended.
+//
+// A connection whose program is unknown is a client of its own. If that program reconnects while
+// its old connection lingers, it waits until nbd.Peer.Check has ended the old one.
 type writers struct {
-	c     *client.Client
-	mu    sync.Mutex // guards what follows, and the fields of disks and users
-	disks []*openDisk
+	c       *client.Client
+	mu      sync.Mutex // guards what follows, and the fields of disks and users
+	disks   []*openDisk
+	unknown int // counts the connections of unknown programs
 }
 
 // writerWait is how long a client's first change waits for another client to leave.
@@ -45,15 +49,16 @@ const checkWait = 8 * time.Second
 // openDisk is a disk that clients have open.
 type openDisk struct {
 	ref    state.Ref        // as it was first opened
-	users  map[string]*user // by nbd.Peer.Client
+	users  map[string]*user // by name
 	writer *user            // who may change it, or nil
 }
 
 // user is a client that has a disk open, on any number of connections.
 type user struct {
-	name  string
-	disk  *openDisk
-	seats map[*seat]bool
+	name    string
+	unknown bool // its program is unknown, so it has one connection
+	disk    *openDisk
+	seats   map[*seat]bool
 
 	// its changes begin unseen: it is the disk's writer, and nobody has asked for the disk since
 	// this was set
@@ -92,14 +97,15 @@ func (e *takenError) Error() string { return e.text }
 
 func (e *takenError) Is(target error) bool { return target == syscall.ENOSPC }
 
-// sit counts one more connection of a client to a disk.
-func (w *writers) sit(ref state.Ref, peer nbd.Peer) *seat {
-	return w.sitAs(ref, peer.Client(), peer)
-}
-
-func (w *writers) sitAs(ref state.Ref, client string, peer nbd.Peer) *seat {
+// sit counts one more connection of a client to a disk. client is "" for an unknown program.
+func (w *writers) sit(ref state.Ref, client string, peer nbd.Peer) *seat {
 	w.mu.Lock()
 	defer w.mu.Unlock()
+	unknown := client == ""
+	if unknown {
+		w.unknown++
+		client = fmt.Sprintf("%s (connection %d)", peer.Client(), w.unknown)
+	}
 	m := w.c.Map()
 	i := slices.IndexFunc(w.disks, func(d *openDisk) bool { return m.Same(d.ref, ref) && m.Find(d.ref) != nil })
 	if i < 0 { // one that the map cannot find may be it as well
@@ -111,7 +117,7 @@ func (w *writers) sitAs(ref state.Ref, client string, peer nbd.Peer) *seat {
 	disk := w.disks[i]
 	u := disk.users[client]
 	if u == nil {
-		u = &user{name: client, disk: disk, seats: make(map[*seat]bool)}
+		u = &user{name: client, unknown: unknown, disk: disk, seats: make(map[*seat]bool)}
 		disk.users[client] = u
 	}
 	s := &seat{w: w, u: u, peer: peer}
@@ -225,8 +231,15 @@ func (u *user) writeLocked() {
 }
 
 func (u *user) taken() error {
-	return &takenError{fmt.Sprintf("%s may not change this VDI while %s does (%s)", u.name, u.disk.writer.name, program.ViewerAdvice)}
+	advice := program.ViewerAdvice
+	if u.unknown && u.disk.writer.unknown {
+		advice = connectionsAdvice
+	}
+	return &takenError{fmt.Sprintf("%s may not change this VDI while %s does (%s)", u.name, u.disk.writer.name, advice)}
 }
+
+const connectionsAdvice = "the server cannot see their processes: if they are one program, give it one connection, " +
+	"or a socket of `sheep-nbd` on its own host"
 
 // refuse ends a client's waiting.
 func (w *writers) refuse(u *user) {

@@ -119,17 +119,16 @@ func TestSlowMigrationGoesOn(t *testing.T) {
 	})
 }
 
-// TestConnectionsOfOneClientAreOneWriter: a client writes on several connections, and comes back
-// while an old connection of it is still there.
-func TestConnectionsOfOneClientAreOneWriter(t *testing.T) {
+// TestTwoProgramsOfOneHostAreTwoWriters: the node sees only their address.
+func TestTwoProgramsOfOneHostAreTwoWriters(t *testing.T) {
 	oneNode(t, func(w writersWorld) {
-		a, b := w.attach("guest", "vm"), w.attach("guest", "vm")
+		a, b := w.attach("host", "vm"), w.attach("host", "vm")
 		w.changes(a)
-		w.changes(b)
+		w.refused(b, wire.KindWrite, 10*time.Second)
+		w.changes(a)
 		a.Close()
-		other := w.attach("other", "vm")
-		w.refused(other, wire.KindWrite, 10*time.Second)
-		w.changes(w.attach("guest", "vm"))
+		w.refused(b, wire.KindWrite, 0)
+		w.changes(w.attach("host", "vm"))
 	})
 }
 
@@ -151,6 +150,7 @@ func TestSharedDiskHasManyWriters(t *testing.T) {
 		a, b := w.attach("a", "both"), w.attach("b", "both")
 		w.changes(a)
 		w.changes(b)
+		w.changes(w.attach("b", "both"))
 		w.changes(a)
 	})
 }

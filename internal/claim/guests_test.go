@@ -254,3 +254,20 @@ func TestNV7UnusedGrantFencesNoGuest(t *testing.T) {
 		})
 	}
 }
+
+// A guest writes on several connections, and comes back while an old one is still there.
+func TestG5ConnectionsOfOneGuestAreOneWriter(t *testing.T) {
+	bothWays(t, "two", func(t *testing.T, r rig) {
+		g := r.a.mustBoot()
+		g.works(0, 'A')
+		again, err := r.a.connectAs(g.pid, qemu)
+		if err != nil {
+			t.Fatal(err)
+		}
+		again.works('A', 'B')
+		g.works('B', 'C')
+		g.conn.Close()
+		r.a.mustBoot().isRefused()
+		again.works('C', 'D')
+	})
+}

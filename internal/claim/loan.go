@@ -1,6 +1,7 @@
 package claim
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -30,6 +31,9 @@ type Ticket struct {
 	Guest string `json:"guest,omitempty"` // Guest.Label
 	Boots bool   `json:"boots,omitempty"` // Guest.Boots
 	Terms *Terms `json:"terms,omitempty"` // nil: the guest has no claim yet
+	// Client is for vdi.WithClient, since the node may not see the guest's process. It is missing
+	// from the tickets of releases up to 0.11.1.
+	Client string `json:"client,omitempty"`
 
 	Writes bool `json:"writes,omitempty"` // it is the writer among the server's clients (G5)
 	// Writer is another client that is, as nbd.Peer.Client names it.
@@ -82,7 +86,9 @@ func (k *Keeper) Lend(conn net.Conn, borrower string) (*Loan, error) {
 	defer cancel()
 	g, identified := k.identify(conn)
 	l := &Loan{k: k, guest: g, key: k.keyOf(g, ""), ticket: Ticket{Guest: g.Label, Boots: g.Boots}}
-	if !identified {
+	if identified {
+		l.ticket.Client = g.client()
+	} else {
 		l.key.loan = l
 	}
 	k.endIfUnplugged(l.key, addressOf(conn))
@@ -131,7 +137,7 @@ func (l *Loan) begin(ctx context.Context, borrower string) ([]*client.Disk, erro
 	}
 	// A guest that reconnects gives way only to the writer.
 	if w := k.writerBefore(l.guest.program().IsTool(), func(o *claim) bool { return c == nil || k.writes(o) }); w != nil {
-		l.ticket.Writer = w.client()
+		l.ticket.Writer = w.Guest.client()
 	}
 	// The node would let this client write (G5), and take its end for that of a source (G6).
 	away := func(o *claim) bool {
@@ -216,6 +222,10 @@ func (l *Loan) End(parted bool) (recall bool) {
 
 // Borrow opens an export at the node, for the connection that came with a ticket.
 func Borrow(ctx context.Context, c *client.Client, b *vdi.Backend, export string, t Ticket) (nbd.Device, Receipt, error) {
+	peer, _ := nbd.PeerFromContext(ctx)
+	if t.Guest != "" {
+		ctx = vdi.WithClient(ctx, cmp.Or(t.Client, peer.Client()))
+	}
 	var disk *client.Disk
 	dev, info, err := b.OpenBy(ctx, export, func(ctx context.Context, name, snap string, o client.OpenOptions) (_ *client.Disk, err error) {
 		g := Guest{Label: t.Guest, Boots: t.Boots}
@@ -236,7 +246,6 @@ func Borrow(ctx context.Context, c *client.Client, b *vdi.Backend, export string
 	if err != nil {
 		return nil, Receipt{}, err
 	}
-	peer, _ := nbd.PeerFromContext(ctx)
 	d, terms := &borrowed{dev.(*vdi.Device), disk.Share(), peer}, termsOf(c, disk)
 	d.OnChange(t.Changes)
 	d.TakeIfFreeFor(t.Writer)

@@ -86,6 +86,9 @@ func (k *Keeper) Open(ctx context.Context, export string) (nbd.Device, nbd.Expor
 	if err != nil {
 		return nil, nbd.ExportInfo{}, err
 	}
+	if identified {
+		ctx = vdi.WithClient(ctx, g.client())
+	}
 	d := newDevice(ctx, k)
 	var disk *client.Disk
 	var tool, restricted bool
@@ -178,7 +181,7 @@ func (k *Keeper) reconnect(ctx context.Context, c *claim, last nbd.ExportInfo) (
 // openClaimed opens the export of a connection on its guest's claim. The backend checks the
 // client's rights as for any other.
 func (k *Keeper) openClaimed(d *device) (nbd.Device, nbd.ExportInfo, error) {
-	ctx, c := d.ctx, d.c
+	ctx, c := vdi.WithClient(d.ctx, d.c.Guest.client()), d.c
 	disk, err := k.share(ctx, c)
 	if err != nil {
 		return nil, nbd.ExportInfo{}, err

@@ -94,7 +94,7 @@ func (k *Keeper) writes(c *claim) bool {
 func (k *Keeper) reserve(c *claim) {
 	switch wanted := k.claims[c.key] == c && c.lent == 0 && k.writes(c); {
 	case c.seat == nil && wanted && k.cluster != nil:
-		c.seat = k.cluster.Backend.ReserveRef(c.ref(), c.client())
+		c.seat = k.cluster.Backend.ReserveRef(c.ref(), c.Guest.client())
 		c.seat.Hold() // or a client without a claim writes, and this one has to wait for it
 	case c.seat != nil && !wanted:
 		c.seat.End()
@@ -103,4 +103,4 @@ func (k *Keeper) reserve(c *claim) {
 }
 
 // client is the guest as nbd.Peer.Client names it.
-func (c *claim) client() string { return fmt.Sprint("process ", c.Guest.PID) }
+func (g Guest) client() string { return fmt.Sprint("process ", g.PID) }
