@@ -31,6 +31,9 @@ import (
 // All states end when the client's last connection to the disk does. A guest that migrates waits
 // for a moment: its new process begins to write before the old one has ended.
 //
+// A guest that has booted beside another client remembers what it reads. So it is guarded: any
+// change by another client refuses it permanently, even before its own first change.
+//
 // A connection whose program is unknown is a client of its own. If that program reconnects while
 // its old connection lingers, it waits until nbd.Peer.Check has ended the old one.
 type writers struct {
@@ -68,8 +71,13 @@ type user struct {
 	since   time.Time
 	timer   *time.Timer // to refuse them
 	refused bool
-	late    bool // the writer changed the disk after this one had asked for it
+	late    bool // the writer changed the disk after this one had asked for it, or was guarded
+	boots   bool // Device.Boot
+	guarded bool // Device.Guard
 }
+
+// overtaken says that the client may never change the disk again.
+func (u *user) overtaken() bool { return u.late && (u.refused || u.guarded) }
 
 // change is a request that waits.
 type change struct {
@@ -143,9 +151,46 @@ func (d *Device) TakeIfFreeFor(client string) {
 	if s := d.seat; s != nil && client != "" {
 		s.w.mu.Lock()
 		defer s.w.mu.Unlock()
-		if disk, u := s.u.disk, s.u.disk.users[client]; u != nil && !u.refused && disk.writer == nil {
+		if disk, u := s.u.disk, s.u.disk.users[client]; u != nil && !u.refused && !u.overtaken() && disk.writer == nil {
 			disk.writer = u
 		}
+	}
+}
+
+// Boot says that the connection's client is a new guest, and not the target of a migration. If
+// another client has the disk open, Boot returns true, and acts as Guard for all such guests.
+func (d *Device) Boot() (guarded bool) {
+	s := d.seat
+	if s == nil {
+		return false
+	}
+	s.w.mu.Lock()
+	defer s.w.mu.Unlock()
+	s.u.boots = true
+	if len(s.u.disk.users) < 2 {
+		return false
+	}
+	for _, u := range s.u.disk.users {
+		if u.boots {
+			u.guardLocked()
+		}
+	}
+	return true
+}
+
+// Guard refuses all changes of the connection's client once another client has changed the disk.
+func (d *Device) Guard() {
+	if s := d.seat; s != nil {
+		s.w.mu.Lock()
+		defer s.w.mu.Unlock()
+		s.u.guardLocked()
+	}
+}
+
+func (u *user) guardLocked() {
+	u.guarded = true
+	if w := u.disk.writer; w != nil {
+		w.writes.Store(false) // its next change is noticed
 	}
 }
 
@@ -201,8 +246,8 @@ func (s *seat) askLocked() (wait bool, err error) {
 	case s.left:
 		return false, context.Canceled
 	case disk.writer == u:
-	case u.refused && u.late:
-		return false, &takenError{u.name + " was refused write access to this VDI, and another client has changed it since: restart it"}
+	case u.overtaken():
+		return false, u.taken()
 	case disk.writer == nil:
 		disk.writer, u.refused = u, false
 	case u.refused:
@@ -225,12 +270,15 @@ func (s *seat) askLocked() (wait bool, err error) {
 // writeLocked lets the writer change the disk. What others know of it is out of date then.
 func (u *user) writeLocked() {
 	for _, o := range u.disk.users {
-		o.late = o != u && (o.late || o.refused || o.held != nil)
+		o.late = o != u && (o.late || o.refused || o.guarded || o.held != nil)
 	}
 	u.writes.Store(true)
 }
 
 func (u *user) taken() error {
+	if u.overtaken() {
+		return &takenError{"another client has changed this VDI since " + u.name + " opened it: stop that program, or restart it when the other has ended"}
+	}
 	advice := program.ViewerAdvice
 	if u.unknown && u.disk.writer.unknown {
 		advice = connectionsAdvice
@@ -324,7 +372,7 @@ func (s *seat) standLocked() []change {
 	disk.writer = nil
 	var next *user
 	for _, o := range disk.users {
-		if o.held != nil && (next == nil || o.since.Before(next.since)) {
+		if o.held != nil && !o.overtaken() && (next == nil || o.since.Before(next.since)) {
 			next = o
 		}
 	}

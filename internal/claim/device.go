@@ -28,7 +28,7 @@ type device struct {
 	open        nbd.Device // inner, once the reader has seen it
 	used, wrote bool
 	copies      bool // see copiesOntoItself
-	refused     bool // Record.Refused, ever since its handshake
+	guarded     bool // claim.guarded, ever since its handshake
 
 	mu      sync.Mutex // guards what follows
 	inner   nbd.Device
@@ -122,7 +122,7 @@ func (d *device) Submit(r *nbd.Request) {
 		d.open.Submit(r) // its session knows whether anything was left to flush
 	case failure != nil:
 		d.refuse(r)
-	case d.refused && changes(r) && d.overtaken():
+	case d.guarded && changes(r) && d.overtaken():
 		r.Queue(errOvertaken)
 	case d.open != nil || d.opened(r):
 		d.open.Submit(r)

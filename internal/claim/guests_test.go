@@ -271,3 +271,74 @@ func TestG5ConnectionsOfOneGuestAreOneWriter(t *testing.T) {
 		again.works('C', 'D')
 	})
 }
+
+// A guest is started twice, and the second one has only read so far. The server restarts at each
+// point of the story in turn.
+func TestG5SecondStartDoesNotContinueOnAChangedDisk(t *testing.T) {
+	for name, c := range map[string]struct {
+		first, second kind
+		changes       bool // the first one, after the second has started
+		continues     bool // the second one
+	}{
+		"started twice":         {booting, booting, true, false},
+		"started beside a tool": {tool, booting, true, false},
+		"first is idle":         {booting, booting, false, true},
+		"migration":             {booting, qemu, true, true},
+	} {
+		for at := range 4 {
+			bothWays(t, fmt.Sprint(name, at), func(t *testing.T, r rig) {
+				point := func(n int) {
+					if n == at {
+						r.a.current().kill()
+						r.a.start().connect()
+					}
+					r.Pass(time.Second)
+				}
+				first, last := r.a.mustRun(c.first), byte('A')
+				first.works(0, last)
+				second := r.a.mustRun(c.second)
+				point(1)
+				if c.changes {
+					first.works(last, 'B')
+					last = 'B'
+				}
+				point(2)
+				first.quit()
+				point(3)
+				if c.continues {
+					second.works(last, 'C')
+					return
+				}
+				if at%2 == 0 { // otherwise the next guest finds it still idle
+					second.isRefused()
+				}
+				r.a.mustRun(booting).works(last, 'C')
+				second.isRefused()
+			})
+		}
+	}
+}
+
+// The first guest writes its last blocks, and ends, while the second one's first write is held.
+func TestG5HeldWriteOfASecondStartIsRefused(t *testing.T) {
+	bothWays(t, "shutdown", func(t *testing.T, r rig) {
+		first, second := r.a.mustRun(booting), r.a.mustRun(booting)
+		done := make(chan error)
+		go func() { done <- second.write('X') }()
+		r.Pass(time.Second)
+		first.works(0, 'A')
+		first.quit()
+		if err := <-done; !errors.Is(err, syscall.ENOSPC) {
+			t.Errorf("the second guest writes with %v", err)
+		}
+	})
+}
+
+func TestG5GuestContinuesAfterAToolsChange(t *testing.T) {
+	bothWays(t, "before its first write", func(t *testing.T, r rig) {
+		g, importer := r.a.mustRun(booting), r.a.mustRun(tool)
+		importer.works(0, 'A')
+		importer.quit()
+		g.works('A', 'B')
+	})
+}

@@ -66,6 +66,7 @@ type Keeper struct {
 	claims  map[key]*claim
 	removed map[key]bool  // read-only disks that running guests have had
 	loans   int           // connections at the node; while there are any, nothing is held here
+	changes int           // how often a change of a VDI was reported to begin
 	changed chan struct{} // closed and replaced after each change
 	warned  time.Time     // of a client whose process is hidden
 }

@@ -48,6 +48,7 @@ type Receipt struct {
 	Info  nbd.ExportInfo `json:"info"`
 
 	Reports bool `json:"reports,omitempty"` // the node will report the first change
+	Second  bool `json:"second,omitempty"`  // Record.Second
 }
 
 // Loan is a connection that the node serves. End it.
@@ -59,6 +60,7 @@ type Loan struct {
 	c      *claim // nil: there is none yet
 	opened bool
 	ref    state.Ref // of the VDI, once it is opened
+	before int       // Keeper.changes when it began
 }
 
 var errFenced = errors.New("a guest has lost the VDI")
@@ -71,7 +73,7 @@ func (k *Keeper) Lendable() error {
 		if c.lent > 0 {
 			return c.LostIn(k.cluster.Maps.Map())
 		}
-		return (c.Lost != "" || c.Refused) && c.here > 0
+		return (c.Lost != "" || c.guarded()) && c.here > 0
 	}
 	if k.find(fenced) != nil {
 		return errFenced
@@ -132,7 +134,7 @@ func (l *Loan) begin(ctx context.Context, borrower string) ([]*client.Disk, erro
 		return nil, fmt.Errorf("the VDI is not open again yet: %w", err)
 	}
 	c := k.claims[l.key]
-	if c != nil && (c.Lost != "" || c.Refused || c.hold != nil && c.hold.Err() != nil) {
+	if c != nil && (c.Lost != "" || c.guarded() || c.hold != nil && c.hold.Err() != nil) {
 		return nil, errFenced
 	}
 	// A guest that reconnects gives way only to the writer.
@@ -147,6 +149,7 @@ func (l *Loan) begin(ctx context.Context, borrower string) ([]*client.Disk, erro
 		return nil, fmt.Errorf("%s has not connected again", o.Guest.Label)
 	}
 	k.loans++
+	l.before = k.changes
 	if l.c = c; c != nil {
 		c.lent++
 		k.reserve(c)
@@ -177,6 +180,9 @@ func (l *Loan) Opened(r Receipt) error {
 	}
 	if r.Terms.Gen > c.Gen {
 		c.Gen, c.Index = r.Terms.Gen, r.Terms.Index
+	}
+	if r.Second { // the report of the writer's next change may have come before the receipt
+		c.Second, c.Overtaken = true, k.changes != l.before
 	}
 	// A node of release 0.6 does not report who writes. A guest that is alone is taken to.
 	if !r.Reports && k.find(func(o *claim) bool { return o != c && o.Lost == "" }) == nil {
@@ -252,7 +258,8 @@ func Borrow(ctx context.Context, c *client.Client, b *vdi.Backend, export string
 	if t.Writes || terms.arrivesWriting(c.Map()) {
 		d.TakeIfFree()
 	}
-	return d, Receipt{terms, info, t.Changes != nil}, nil
+	second := t.Terms == nil && t.Boots && d.Boot()
+	return d, Receipt{Terms: terms, Info: info, Reports: t.Changes != nil, Second: second}, nil
 }
 
 // borrowed is a guest's device at the node.

@@ -118,6 +118,9 @@ func (k *Keeper) Open(ctx context.Context, export string) (nbd.Device, nbd.Expor
 		return nil, info, err
 	}
 	k.noteMode(c, use, address, restricted)
+	if g.Boots {
+		k.boot(c, inner.(*vdi.Device))
+	}
 	d.bind(c)
 	d.inner, d.open, d.used = inner, inner, true
 	close(d.settled)
@@ -163,7 +166,7 @@ func (k *Keeper) reconnect(ctx context.Context, c *claim, last nbd.ExportInfo) (
 	d := newDevice(ctx, k)
 	d.bind(c)
 	k.mu.Lock()
-	d.refused = c.Refused
+	d.guarded = c.guarded()
 	k.mu.Unlock()
 	go d.attach()
 	select {
@@ -199,8 +202,14 @@ func (k *Keeper) openClaimed(d *device) (nbd.Device, nbd.ExportInfo, error) {
 		}
 		return disk.Share(), nil
 	})
-	if err == nil {
-		d.watch(dev, disk)
+	if err != nil {
+		return nil, info, err
 	}
-	return dev, info, err
+	d.watch(dev, disk)
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	if c.guarded() {
+		dev.(*vdi.Device).Guard()
+	}
+	return dev, info, nil
 }

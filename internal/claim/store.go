@@ -34,7 +34,8 @@ type Record struct {
 	Lost   string         `json:"lost,omitempty"`   // why its requests fail; "": they do not
 
 	Refused   bool `json:"refused,omitempty"`   // another writer has held up its last change
-	Overtaken bool `json:"overtaken,omitempty"` // and the VDI was changed after that
+	Second    bool `json:"second,omitempty"`    // it has booted beside another client, and changed nothing
+	Overtaken bool `json:"overtaken,omitempty"` // the VDI was changed after either of these
 
 	// Plugging is the server's address, for as long as libvirt may yet list the disk as read-only.
 	Plugging string `json:"plugging,omitempty"`

@@ -6,13 +6,14 @@ import (
 	"time"
 
 	"github.com/sheepdog-go/sheepdog/cluster/state"
+	"github.com/sheepdog-go/sheepdog/vdi"
 )
 
 // The clients of one server share its session, and a vdi.Backend lets one of them write. It forgets
 // a client with its connections, so the claims remember who writes and who was refused (G5).
 
 // errOvertaken is "no space" like the Backend's own refusal, so that QEMU stays paused.
-var errOvertaken = fmt.Errorf("this guest was refused write access, and another client has changed the VDI since: %w", syscall.ENOSPC)
+var errOvertaken = fmt.Errorf("another client has changed the VDI since this guest opened it: stop the guest, or restart it when the other has ended: %w", syscall.ENOSPC)
 
 // noteChange records that a client's change begins, or is held up by another writer. c is nil for a
 // client without a claim.
@@ -23,18 +24,33 @@ func (k *Keeper) noteChange(ref state.Ref, c *claim, begins bool) {
 		c.Plugging = ""
 		k.notify()
 	}
+	if begins {
+		k.changes++
+	}
 	for _, o := range k.claims {
 		switch {
 		case o == c && begins:
-			o.Refused, o.Overtaken = false, false
+			o.Refused, o.Second, o.Overtaken = false, false, false
 			k.makeWriter(o)
 		case o == c:
 			o.Refused = true
 		case begins && k.isOn(o, ref):
-			o.Overtaken = o.Refused
+			o.Overtaken = o.guarded()
 		}
 		k.save(o)
 	}
+}
+
+// guarded says that another client's change overtakes the guest.
+func (c *claim) guarded() bool { return c.Refused || c.Second }
+
+// boot notes whether a new guest has found another client at its VDI. It is not refused yet, because
+// both may only read, as from a common backing store.
+func (k *Keeper) boot(c *claim, d *vdi.Device) {
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	c.Second = d.Boot()
+	k.save(c)
 }
 
 // isOn says whether a claim is on a VDI. mu is held.
@@ -45,12 +61,12 @@ func (k *Keeper) isOn(c *claim, ref state.Ref) bool {
 	return k.cluster.Maps.Map().Same(c.ref(), ref)
 }
 
-// overtaken is for a guest that was refused on an earlier connection, which the Backend has
+// overtaken is for a guest that was guarded on an earlier connection, which the Backend has
 // forgotten.
 func (d *device) overtaken() bool {
 	d.k.mu.Lock()
 	defer d.k.mu.Unlock()
-	d.refused = d.c.Refused
+	d.guarded = d.c.guarded()
 	return d.c.Overtaken
 }
 
@@ -81,7 +97,7 @@ func (k *Keeper) writerBefore(tool bool, chosen func(*claim) bool) *claim {
 }
 
 func (c *claim) mayWrite() bool {
-	return c.Lost == "" && !c.Refused && !c.Shared && !c.ReadOnly && c.Guest.PID != 0
+	return c.Lost == "" && !c.Refused && !c.Overtaken && !c.Shared && !c.ReadOnly && c.Guest.PID != 0
 }
 
 // writes says that of all guests of its VDI, this one became the writer first. mu is held.
