@@ -1,11 +1,13 @@
 package nbdkernel
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"io/fs"
 	"os"
+	"slices"
 	"strings"
 	"syscall"
 	"time"
@@ -32,18 +34,33 @@ func (e notAttached) Is(target error) bool { return target == fs.ErrNotExist }
 
 // inUse is the refusal of a detach.
 type inUse struct {
-	index int
-	by    users
+	index    int
+	by       users
+	unserved bool // the users cannot end while their requests wait
 }
 
 func (e inUse) Error() string {
-	return fmt.Sprintf("detach %s: it is in use by %s; %s first (-f detaches it anyway)", DeviceName(e.index), e.by, e.by.wayOut())
+	wayOut := e.by.wayOut() + " first"
+	if e.unserved {
+		wayOut = "its requests wait for a server, so first start `sheep-nbd -c` again, and then " + e.by.wayOut()
+	}
+	return fmt.Sprintf("detach %s: it is in use by %s; %s (-f detaches it anyway)", DeviceName(e.index), e.by, wayOut)
+}
+
+// unflushed is the error of a detach that has taken place.
+type unflushed struct {
+	index int
+	why   string
+}
+
+func (e unflushed) Error() string {
+	return fmt.Sprintf("%s is detached, but its last writes may be lost: %s", DeviceName(e.index), e.why)
 }
 
 // Detach takes a device away from the kernel, and waits until its partitions are gone and its
 // server has given the disk back. If it is in use, that takes force: its users lose what they have
-// not written yet, and the device stays, without a disk, until they close it. warn is told what
-// remains.
+// not written yet, and the device stays, without a disk, until they close it. Without force, a nil
+// error says that no write has failed or is still unflushed. warn is told what remains.
 func Detach(ctx context.Context, k Kernel, index int, force bool, warn func(string)) error {
 	v, err := openView("/")
 	if err != nil {
@@ -59,9 +76,21 @@ func (v *view) detachAndWait(ctx context.Context, k Kernel, index int, force boo
 		return notAttached{index}
 	}
 	server, _ := readHold(v.holdDir, index)
-	if err := v.detach(ctx, k, d, force, warn); err != nil {
+	err := v.detach(ctx, k, d, force, warn)
+	if _, detached := errors.AsType[unflushed](err); err != nil && !detached {
 		return err
 	}
+	err = cmp.Or(err, v.awaitServer(ctx, d, server))
+	if err != nil && force {
+		warn(err.Error())
+		return nil
+	}
+	return err
+}
+
+// awaitServer waits until the server of a detached device has ended. Its error is an unflushed.
+func (v *view) awaitServer(ctx context.Context, d Device, server string) error {
+	index := d.Index
 	for began := time.Now(); ; {
 		busy, _ := served(v.holdDir, index)
 		if now, _ := readHold(v.holdDir, index); now != server {
@@ -71,12 +100,11 @@ func (v *view) detachAndWait(ctx context.Context, k Kernel, index int, force boo
 			break
 		}
 		if time.Since(began) > serverTime || wait.Sleep(ctx, pollInterval) != nil {
-			warn(fmt.Sprintf("%s is detached, but %s has not flushed and unlocked its VDI yet; see `sheep status`", DeviceName(index), server))
-			return nil
+			return unflushed{index, server + " has not flushed and unlocked its VDI yet; keep it running, and see `sheep status`"}
 		}
 	}
 	if why := readFailure(v.holdDir, index); why != "" && strings.HasSuffix(server, " for "+d.Backend) {
-		warn(fmt.Sprintf("%s is detached, but its last writes may be lost: %s", DeviceName(index), why))
+		return unflushed{index, why}
 	}
 	return nil
 }
@@ -85,19 +113,19 @@ func (v *view) detachAndWait(ctx context.Context, k Kernel, index int, force boo
 func (v *view) detach(ctx context.Context, k Kernel, d Device, force bool, warn func(string)) (err error) {
 	name := DeviceName(d.Index)
 	var claim *os.File
+	var lost error
 	if !force {
-		if claim, err = v.claim(ctx, d.Index); err != nil {
+		if claim, err = v.claim(ctx, d); err != nil {
 			return err
 		}
-		// Writes to a device of ours that nobody serves would wait for the dead timeout.
-		if busy, _ := served(v.holdDir, d.Index); claim != nil && (busy || d.Backend == "") {
+		if claim != nil && !v.unserved(d) {
 			err = v.writeBack(ctx, d.Index)
 		}
 		if err != nil && errors.Is(err, ctx.Err()) {
 			claim.Close()
-			return inUse{d.Index, users{{name: "writes that Linux has cached"}}}
+			return inUse{index: d.Index, by: users{{name: "writes that Linux has cached"}}}
 		} else if err != nil {
-			warn(fmt.Sprintf("writes to %s have failed: %v", name, err))
+			lost = unflushed{d.Index, fmt.Sprintf("write the cached pages: %v", err)}
 		}
 	}
 	err = v.disconnect(k, d)
@@ -113,7 +141,13 @@ func (v *view) detach(ctx context.Context, k Kernel, d Device, force bool, warn 
 		case <-time.After(goneTime): // somebody has attached another disk
 		}
 	}
-	return nil
+	return lost
+}
+
+// unserved says that a device is ours and has no server. Its requests wait for the dead timeout.
+func (v *view) unserved(d Device) bool {
+	busy, _ := served(v.holdDir, d.Index)
+	return !busy && d.Backend != ""
 }
 
 // disconnect marks the device first, so that its server finds the mark when its connections end.
@@ -133,21 +167,26 @@ func (v *view) disconnect(k Kernel, d Device) error {
 
 // claim waits until a device has no users, and opens it exclusively: nothing can be mounted from it
 // or built on it then. The file is nil if the device does not answer. What cannot be found out
-// counts as a user.
-func (v *view) claim(ctx context.Context, index int) (*os.File, error) {
+// counts as a user. udev does not while the device has no server: it only reads, and only the
+// detach ends that read.
+func (v *view) claim(ctx context.Context, d Device) (*os.File, error) {
+	index := d.Index
 	for p := newPatience(v.closeTime); ; {
-		by := v.users(index)
+		by, unserved := v.users(index), v.unserved(d)
+		if unserved {
+			by = slices.DeleteFunc(by, func(u user) bool { return u.stay == staysBriefly })
+		}
 		if len(by) == 0 {
 			f, err := v.open(blockName(index), syscall.O_EXCL)
 			switch {
 			case err == nil, errors.Is(err, os.ErrDeadlineExceeded), errors.Is(err, syscall.ENXIO):
 				return f, nil
 			case !errors.Is(err, syscall.EBUSY):
-				return nil, inUse{index, users{{name: fmt.Sprintf("something unknown (%v)", err)}}}
+				return nil, inUse{index, users{{name: fmt.Sprintf("something unknown (%v)", err)}}, unserved}
 			}
 		}
 		if !p.waitFor(ctx, by) {
-			return nil, inUse{index, by}
+			return nil, inUse{index, by, unserved}
 		}
 	}
 }

@@ -135,38 +135,58 @@ func TestDetachWaitsForUdevAndBrieflyForOthers(t *testing.T) {
 	for _, c := range []struct {
 		program  string
 		closes   time.Duration
+		served   bool
 		detached bool
 	}{
-		{"(udev-worker)", udevTime / 2, true},
-		{"systemd-udevd", udevTime / 2, true},
-		{"(udev-worker)", 2 * udevTime, false},
-		{"blkid", closeTime / 2, true},
-		{"qemu", 2 * closeTime, false},
+		{"(udev-worker)", udevTime / 2, true, true},
+		{"systemd-udevd", udevTime / 2, true, true},
+		{"(udev-worker)", 2 * udevTime, true, false},
+		{"blkid", closeTime / 2, true, true},
+		{"qemu", 2 * closeTime, true, false},
+		{"(udev-worker)", 2 * udevTime, false, true},
+		{"qemu", 2 * closeTime, false, false},
 	} {
 		synctest.Test(t, func(t *testing.T) {
 			k, v := idleDevice(t)
+			if c.served {
+				server, err := hold(v.holdDir, 0)
+				if err != nil {
+					t.Fatal(err)
+				}
+				defer server.release()
+				defer time.AfterFunc(c.closes+time.Second, server.release).Stop()
+			}
 			k.lay("proc/9000001/fd/3 -> /dev/nbd0", "proc/9000001/comm = "+c.program)
 			defer time.AfterFunc(c.closes, func() { os.RemoveAll(filepath.Join(k.root, "proc/9000001")) }).Stop()
 			err := v.detachAndWait(t.Context(), k, 0, false, func(text string) { t.Error(text) })
 			if _, refused := errors.AsType[inUse](err); refused == c.detached || k.attached(0) == c.detached {
-				t.Errorf("%s closes the device after %v: %v", c.program, c.closes, err)
+				t.Errorf("%+v: %v", c, err)
+			}
+			if err != nil && strings.Contains(err.Error(), "start `sheep-nbd -c` again") == c.served {
+				t.Errorf("%+v: the advice is %v", c, err)
 			}
 		})
 	}
 }
 
+// A failed flush is an error, and with -f a warning.
 func TestDetachReportsAFailedFlush(t *testing.T) {
-	k, v := idleDevice(t)
-	server, err := hold(v.holdDir, 0)
-	if err != nil || server.write("disk", 4) != nil {
-		t.Fatal(err)
-	}
-	server.fail(errors.New("no space"))
-	server.release()
-	var warning string
-	err = v.detachAndWait(t.Context(), k, 0, false, func(text string) { warning = text })
-	if _, connections := readHold(v.holdDir, 0); err != nil || !strings.HasSuffix(warning, "may be lost: no space") || connections != 4 {
-		t.Errorf("%v; %d connections; the warning is %q", err, connections, warning)
+	for _, force := range []bool{false, true} {
+		k, v := idleDevice(t)
+		server, err := hold(v.holdDir, 0)
+		if err != nil || server.write("disk", 4) != nil {
+			t.Fatal(err)
+		}
+		server.fail(errors.New("no space"))
+		server.release()
+		var said string
+		if err = v.detachAndWait(t.Context(), k, 0, force, func(text string) { said = text }); err != nil {
+			said = err.Error()
+		}
+		_, connections := readHold(v.holdDir, 0)
+		if (err == nil) != force || !strings.HasSuffix(said, "may be lost: no space") || connections != 4 || k.attached(0) {
+			t.Errorf("force=%v: %v; %d connections; it says %q", force, err, connections, said)
+		}
 	}
 }
 
@@ -180,10 +200,10 @@ func TestDetachWaitsForTheServer(t *testing.T) {
 			}
 			defer server.release()
 			defer time.AfterFunc(ends, server.release).Stop()
-			began, warned := time.Now(), false
-			err = v.detachAndWait(t.Context(), k, 0, false, func(string) { warned = true })
-			if waited := time.Since(began); err != nil || waited < min(ends, serverTime) || warned != (ends > serverTime) {
-				t.Errorf("the server ends after %v: %v after %v, with a warning: %v", ends, err, waited, warned)
+			began := time.Now()
+			err = v.detachAndWait(t.Context(), k, 0, false, func(text string) { t.Error(text) })
+			if waited := time.Since(began); waited < min(ends, serverTime) || (err != nil) != (ends > serverTime) {
+				t.Errorf("the server ends after %v: %v after %v", ends, err, waited)
 			}
 		})
 	}

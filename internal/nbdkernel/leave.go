@@ -46,11 +46,14 @@ func (a *Attachment) Leave() error {
 			"next", "start sheep-nbd -c again, or detach it with sheep-nbd -d")
 		return a.quiet()
 	}
-	if err != nil && !errors.Is(err, errDetached) {
+	if errors.Is(err, errDetached) {
+		err = nil
+	}
+	if _, detached := errors.AsType[unflushed](err); err != nil && !detached {
 		return err
 	}
 	a.gone = true
-	return a.quiet() // the next process finds the disk free
+	return errors.Join(err, a.quiet()) // the next process finds the disk free
 }
 
 // isReady is false while the kernel waits for the partition table. Nobody can have opened the

@@ -38,7 +38,9 @@ sub size($self) { return 512 * (attribute($self->node // '', 'size') || 0) }
 # Detaches the device and ends its sheep-nbd. Returns the reason if the device stays.
 my sub detach($self) {
     if (my $node = $self->node) {
-        eval { run('sheep-nbd', '-d', $node); 1 } or return $@;
+        my $failure = eval { run('sheep-nbd', '-d', $node); '' } // $@;
+        return $failure if $failure && $self->node;
+        warn $failure if $failure;    # it is detached, but its last flush has failed
     }
     unlink(map { $self->file($_) } qw(backend device));
     $self->end;
