@@ -58,7 +58,17 @@ func (s *step) noteSaved() error {
 	if err == nil {
 		left.ReadOnly = s.readOnlyIdentities()
 	}
-	return writeJSON(s.savedFile(), left)
+	return s.storeSaved(left)
+}
+
+// storeSaved leaves an empty file if it cannot write the record, as when the guest's memory has
+// filled the file system. A restore is then refused; without a file it would not be checked.
+func (s *step) storeSaved(left saved) error {
+	err := writeJSON(s.savedFile(), left)
+	if err != nil {
+		err = errors.Join(err, os.WriteFile(s.savedFile(), nil, 0o644))
+	}
+	return err
 }
 
 // readOnlyIdentities is for the VDIs that the guest has pinned while it ran (G12).
