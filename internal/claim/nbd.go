@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/sheepdog-go/sheepdog/cluster/client"
+	"github.com/sheepdog-go/sheepdog/internal/program"
 	"github.com/sheepdog-go/sheepdog/nbd"
 	"github.com/sheepdog-go/sheepdog/vdi"
 )
@@ -110,6 +111,9 @@ func (k *Keeper) Open(ctx context.Context, export string) (nbd.Device, nbd.Expor
 	}
 	d.watch(inner, disk)
 	if !identified { // G8
+		if program.Boots(peer.Process()) { // it uses an address other than loopback
+			inner.(*vdi.Device).Boot()
+		}
 		return inner, info, nil
 	}
 	c, err := k.admit(id, g, disk, info)
