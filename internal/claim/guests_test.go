@@ -342,3 +342,26 @@ func TestG5GuestContinuesAfterAToolsChange(t *testing.T) {
 		g.works('A', 'B')
 	})
 }
+
+func TestG3ClaimIsRecordedOnceThereIsSpace(t *testing.T) {
+	bothWays(t, "full", func(t *testing.T, r rig) {
+		fill := func(full bool) {
+			r.Pass(time.Second)
+			r.a.mu.Lock()
+			defer r.a.mu.Unlock()
+			r.a.full = full
+		}
+		fill(true)
+		old := r.a.mustBoot()
+		old.works(0, 'A')
+		fill(false)
+		r.Pass(time.Second)
+		r.a.current().kill()
+		r.unlocked()
+		g := r.b.mustBoot()
+		g.works('A', 'B')
+		g.quit()
+		r.a.start().connect()
+		old.fails()
+	})
+}

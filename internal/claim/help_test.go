@@ -43,6 +43,7 @@ type host struct {
 	libvirt int                  // the process that libvirt lists
 	uses    map[int]platform.Use // by process
 	older   bool                 // the next server is of release 0.5
+	full    bool                 // no record can be saved
 	server  *server              // the last one
 }
 
@@ -127,6 +128,9 @@ func (s *server) Load() ([]claim.Record, error) {
 func (s *server) Save(r claim.Record) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
+	if s.full {
+		return syscall.ENOSPC
+	}
 	if !s.ended[s.pid] {
 		s.records[r.Guest.Process] = r
 	}

@@ -81,9 +81,10 @@ type key struct {
 // claim is one guest's claim on one VDI.
 type claim struct {
 	Record
-	key   key
-	saved Record
-	added time.Time
+	key     key
+	saved   Record
+	unsaved bool // the last attempt to save it has failed
+	added   time.Time
 
 	ctx     context.Context // ends with the claim, or the Keeper
 	end     context.CancelFunc
@@ -367,7 +368,10 @@ func (k *Keeper) tend(c *claim) {
 		}
 		hold := k.endIfLeft(c)
 		doubt := k.review(c)
-		changed, poll := k.changed, doubt || c.absent() || c.Plugging != ""
+		if c.unsaved {
+			k.save(c)
+		}
+		changed, poll := k.changed, doubt || c.absent() || c.Plugging != "" || c.unsaved
 		k.mu.Unlock()
 		if err := closeHold(hold); err != nil {
 			k.cfg.Logger.Warn("cannot close the VDI of a guest that has ended", "err", err, "next", "see `sheep status`")
@@ -443,17 +447,19 @@ func (c *claim) fail() {
 	c.lose()
 }
 
-// save writes a claim's record if that has changed. Without the file, the guest is still served. mu
-// is held.
+// save writes a claim's record if that has changed. After a failure the guest is still served, and
+// tend tries again. mu is held.
 func (k *Keeper) save(c *claim) {
-	if k.store == nil || c.key.loan != nil || k.claims[c.key] != c || reflect.DeepEqual(c.Record, c.saved) {
+	if k.store == nil || c.key.loan != nil || k.claims[c.key] != c || !c.unsaved && reflect.DeepEqual(c.Record, c.saved) {
 		return
 	}
-	c.saved = c.Record
-	if err := k.store.Save(c.Record); err != nil {
+	err := k.store.Save(c.Record)
+	if err != nil && !c.unsaved {
 		k.cfg.Logger.Warn("cannot record a guest's claim: after a restart of this program it would count as a new guest", "vdi", c.Name,
 			"err", err, "next", "let this program write to the directory of its socket")
+		k.notify()
 	}
+	c.saved, c.unsaved = c.Record, err != nil
 }
 
 func (k *Keeper) remove(r Record) {
