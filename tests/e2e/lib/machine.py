@@ -6,10 +6,12 @@ class Machine:
     """A QEMU without a system to boot. Its monitor reads and writes the disk as a guest would."""
 
     def __init__(self, name, nbd, export, *more):
+        """nbd is the path of a socket, or an address."""
+        server = f'server.type=unix,server.path={nbd}' if '/' in nbd else f'server.type=inet,server.host={nbd},server.port=10809'
         self.process = subprocess.Popen([
             'qemu-system-x86_64', '-machine', 'q35,accel=tcg', '-m', '64', '-nodefaults', '-display', 'none',
             '-qmp', f'unix:{name}.qmp,server=on,wait=off',
-            '-blockdev', f'driver=nbd,node-name=disk,server.type=unix,server.path={nbd},export={export},reconnect-delay=30',
+            '-blockdev', f'driver=nbd,node-name=disk,{server},export={export},reconnect-delay=30',
             '-device', 'virtio-blk-pci,drive=disk,share-rw=on', *more])
         atexit.register(self.process.kill)
         self.socket = socket.socket(socket.AF_UNIX)
