@@ -102,9 +102,9 @@ func (g *Gate) relayed(c *Caller) bool {
 func (g *Gate) Rights(m *state.Map, c *Caller) (Rights, error) {
 	switch {
 	case closedTo(m, c) && g.Member == nil: // sheep-nbd, which has none of the cluster's certificates
-		return unknown("this cluster is secure, so this NBD port on loopback is closed to local users: use a unix socket")
+		return unknown("this cluster is secure, so this NBD port on loopback is closed to local users and containers: use a unix socket, or restart the server with --allow-user")
 	case closedTo(m, c):
-		return unknown("this cluster is secure, and its NBD port on loopback is closed to local users: use a unix socket, or a certificate from `sheep access certificate`")
+		return unknown("this cluster is secure, and its NBD port on loopback is closed to local users and containers: use a unix socket or a certificate from `sheep access certificate`, or restart the node with --allow-user")
 	case c.Admitted != "":
 		return Rights{Rank: Operator}, nil
 	case c.Kind == trust.Client:
