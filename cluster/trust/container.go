@@ -128,7 +128,8 @@ func cgroupMount() string {
 	return ""
 }
 
-// inCgroup relies on a cgroup's id being the inode of its directory, cut to 32 bits on some machines.
+// inCgroup relies on a cgroup's id being the inode of its directory, cut to 32 bits on some
+// machines.
 func (p process) inCgroup(mount string, id uint64) bool {
 	var st unix.Stat_t
 	return unix.Stat(mount+p.line("cgroup", "0::"), &st) == nil && uint32(st.Ino) == uint32(id)

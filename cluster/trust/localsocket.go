@@ -97,8 +97,9 @@ func (d *Dialer) DialLocal(addr string, timeout time.Duration) net.Conn {
 	return c.Conn
 }
 
-// isLocalHandshakeOf says whether the node at addr has shaken hands on its local socket. The name of
-// a remote node's socket is free here, so its listener could pass the handshake on to a local node.
+// isLocalHandshakeOf says whether the node at addr has shaken hands on its local socket. The name
+// of a remote node's socket is free here, so its listener could pass the handshake on to a local
+// node.
 func isLocalHandshakeOf(addr string, cs tls.ConnectionState) bool {
 	_, nodeAddr := roleOf(cs.PeerCertificates[0])
 	return cs.NegotiatedProtocol == localProtocol && nodeAddr == addr
@@ -108,8 +109,8 @@ func isLocalHandshakeOf(addr string, cs tls.ConnectionState) bool {
 const overflowUID = 65534
 
 // listenerTrusted says whether root or this process's user listens at the other end. Both could
-// read this process's memory anyway, unless they are in a container. A client that is in a container
-// itself sees no process there, and has only the user's number.
+// read this process's memory anyway, unless they are in a container. A client that is in a
+// container itself sees no process there, and has only the user's number.
 func listenerTrusted(socket *net.UnixConn) (trusted bool) {
 	raw, err := socket.SyscallConn()
 	return err == nil && raw.Control(func(fd uintptr) {

@@ -7,9 +7,9 @@ import (
 	"strconv"
 )
 
-// OwnNode is the node in a machine's configuration. While it is down, every local user can listen on
-// its port. A client accepts a listener there if it shows a key from the node's private files, and
-// else only if it belongs to root, to the client's user or to the node's, outside a container.
+// OwnNode is the node in a machine's configuration. While it is down, every local user can listen
+// on its port. A client accepts a listener there if it shows a key from the node's private files,
+// and else only if it belongs to root, to the client's user or to the node's, outside a container.
 type OwnNode struct {
 	Port string
 	// User returns the user that the node runs as, and whether the node exists at all. It is called

@@ -13,8 +13,8 @@ import (
 // may have a hundred thousand.
 const firstFiles = 256
 
-// Holder returns a process that has the socket with an inode open, or 0 if it sees none. It does not
-// search the process skip, which may be 0.
+// Holder returns a process that has the socket with an inode open, or 0 if it sees none. It does
+// not search the process skip, which may be 0.
 func Holder(inode string, skip int) int {
 	return (&socketSearch{proc: "/proc", link: "socket:[" + inode + "]", skip: skip}).holder()
 }
