@@ -236,7 +236,7 @@ func (c *checker) object(o *object) {
 	if o.damaged {
 		c.problem(name, "known to be damaged; it has to be copied again from another replica")
 	}
-	t, keys, err := c.s.readTables(o, o.checkpoint, o.birth, false)
+	t, keys, err := c.s.readTables(o, o.checkpoint, o.birth, true)
 	switch {
 	case err != nil:
 		c.problem(name, "%v", err)
@@ -268,6 +268,7 @@ func (c *checker) object(o *object) {
 	if v, err := f.f.GetXattr(xattrName); err != nil && !errors.Is(err, syscall.ENODATA) || v != "" && v != c.s.describe(o) {
 		c.problem(name, "attribute %s is %q, want %q", xattrName, v, c.s.describe(o))
 	}
+	_ = f.f.Forget(0, 0) // the blocks are to come from the drive (rule 14)
 	buf := make([]byte, BlockSize)
 	for _, v := range t.list {
 		c.sum.Versions++

@@ -72,11 +72,11 @@ func readNamed(vf vfs.FS, name string) ([]byte, error) {
 	if n > namedMax {
 		return nil, fmt.Errorf("read %s: %d bytes: %w", name, n, ErrFormat)
 	}
-	b := make([]byte, n)
-	if _, err := f.ReadAt(b, 0); err != nil && err != io.EOF {
+	b := alignedBuffer(int(alignUp(n, BlockSize)))
+	if k, err := f.ReadDirect(b, 0); err != nil && err != io.EOF && int64(k) < n { // rule 14
 		return nil, err
 	}
-	v, err := decodeNamed(b)
+	v, err := decodeNamed(b[:n])
 	if err != nil {
 		return nil, fmt.Errorf("read %s: %w", name, err)
 	}

@@ -17,6 +17,36 @@ type objectScrub struct {
 	found []flaw
 	tell  []flaw // whoever repairs, when all of it is counted
 	bytes int64  // read
+
+	only func(Vid) bool // the versions whose blocks are read; nil: all
+}
+
+// CheckDrive is the scrub of one object, on demand: it reads the tables, and the blocks of the
+// versions from first to last, past the page cache. It returns the blocks that are bad on the
+// drive, although reads may still get them from the cache. Tables and headers are rewritten from
+// memory. If the file is lost, reads fail with ErrDamaged from now on.
+func (g *Group) CheckDrive(key Key, first, last Vid) (bad []*BlockError) {
+	g.mu.Lock()
+	o := g.objects[key]
+	g.mu.Unlock()
+	if o == nil {
+		return nil
+	}
+	l := objectScrub{s: g.s, o: o, only: func(v Vid) bool { return first <= v && v <= last }}
+	l.all()
+	if g.s.Err() != nil { // that says nothing of the blocks
+		return nil
+	}
+	for _, f := range l.found {
+		switch f.block {
+		case flawFile:
+		case flawTable, flawHeader:
+			g.s.mended(g.s.fileName(o, l.birth))
+		default:
+			bad = append(bad, &BlockError{Group: g.id, Key: key, Vid: f.vid, Block: f.block, Err: ErrChecksum})
+		}
+	}
+	return bad
 }
 
 // scrubObject checks an object's tables and every block in its file, has what is bad repaired and
@@ -59,6 +89,9 @@ func (l *objectScrub) all() {
 	// lost: known to be bad, since they were copied so from a replica that could not read them
 	var list, lost []spot
 	for _, v := range o.t.list {
+		if l.only != nil && !l.only(v.vid) {
+			continue
+		}
 		for b, c := range v.cells {
 			switch {
 			case c.kind() == cellSlot:
@@ -117,8 +150,10 @@ func (l *objectScrub) all() {
 	}
 	l.header(f)
 	l.blocks(f, list)
-	s.punchFree(o)
-	punchGaps(f)
+	if l.only == nil { // the scrub's own work
+		s.punchFree(o)
+		punchGaps(f)
+	}
 }
 
 // lost says that the object has to be copied from another replica.
@@ -172,7 +207,9 @@ func (l *objectScrub) blocks(f vfs.File, list []spot) {
 		b := buf[:(some[k-1].c.value()-first+1)*BlockSize]
 		_, err := f.ReadDirect(b, int64(first)*BlockSize)
 		l.bytes += int64(len(b))
-		l.s.counters.scrubbed.Add(int64(k))
+		if l.only == nil {
+			l.s.counters.scrubbed.Add(int64(k))
+		}
 		for _, p := range some {
 			d := b[(p.c.value()-first)*BlockSize:][:BlockSize]
 			bad := err != nil

@@ -244,7 +244,7 @@ func (c *check) look(ctx context.Context, key objstore.Key, r objstore.Range) (*
 		return nil, err
 	}
 	s := new(sight)
-	blocks, mine, more, err := here.check(r)
+	blocks, _, mine, more, err := here.verify(r)
 	lost := errors.Is(err, objstore.ErrDamaged)
 	if err != nil && !lost {
 		return nil, err

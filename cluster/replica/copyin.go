@@ -194,7 +194,7 @@ func (g *group) unitGet(c *wire.Conn, f *wire.Frame, b *wire.Batch) {
 	if f.Kind == wire.KindVerify {
 		h := f.Header
 		g.e.wg.Go(func() {
-			bad, u, more, err := o.check(r)
+			bad, hidden, u, more, err := o.verify(r)
 			meta := binary.LittleEndian.AppendUint32(nil, uint32(len(bad)))
 			h.Kind, h.Status = h.Kind|wire.KindAnswer, statusOf(err)
 			if err == nil && u != nil {
@@ -203,6 +203,10 @@ func (g *group) unitGet(c *wire.Conn, f *wire.Frame, b *wire.Batch) {
 			h.Flags = moreFlag(more)
 			c.Send(&h, meta, nil, nil)
 			c.Flush()
+			for _, id := range hidden { // the primary finds bad blocks by reading them, and cannot find these
+				found := rotFinding{group: g.id, blockID: id}
+				g.e.Rotten(found.bad())
+			}
 		})
 		return
 	}

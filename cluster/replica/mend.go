@@ -3,9 +3,11 @@ package replica
 import (
 	"context"
 	"sync"
+	"time"
 
 	"golang.org/x/sync/errgroup"
 
+	"github.com/sheepdog-go/sheepdog/internal/wait"
 	"github.com/sheepdog-go/sheepdog/objstore"
 )
 
@@ -24,6 +26,9 @@ func (c *check) repair(ctx context.Context, key objstore.Key, s *sight) (why err
 			err = c.l.restore(x.at, key)
 		case x.at != nil:
 			x.blocks, err = c.badBlocks(ctx, key, x.at, s.unit)
+			if hidden := x.bad - len(x.blocks); err == nil && hidden > 0 {
+				err = wait.Sleep(ctx, checkPause+time.Duration(min(hidden, rotQueueMax))*hiddenPause)
+			}
 		}
 		if err != nil {
 			why = err
@@ -39,6 +44,10 @@ func (c *check) repair(ctx context.Context, key objstore.Key, s *sight) (why err
 	}
 	return why
 }
+
+// hiddenPause is the time that a replica gets for each block that is bad beneath its page cache. It
+// asks for the repair of such blocks by itself.
+const hiddenPause = 20 * time.Millisecond
 
 // askedMax is how many blocks a replica is asked for at once.
 const askedMax = 16

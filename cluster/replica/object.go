@@ -245,6 +245,28 @@ func (o *objectHere) check(r objstore.Range) (bad []blockID, u *objstore.Unit, m
 	return bad, u, more, nil
 }
 
+// verify is check, and also reads the blocks from the drive. hidden are those among the bad ones
+// that the page cache still has intact: no read would notice them.
+func (o *objectHere) verify(r objstore.Range) (bad, hidden []blockID, u *objstore.Unit, more bool, err error) {
+	bad, u, more, err = o.check(r)
+	if err != nil || u == nil || len(u.Versions) == 0 {
+		return bad, nil, u, more, err
+	}
+	known := make(map[blockID]bool, len(bad))
+	for _, id := range bad {
+		known[id] = true
+	}
+	for _, e := range o.data.CheckDrive(o.key, u.Versions[0].Vid, u.Versions[len(u.Versions)-1].Vid) {
+		if id := (blockID{o.key, e.Vid, uint32(e.Block)}); !known[id] {
+			hidden = append(hidden, id)
+		}
+	}
+	if _, _, err := o.data.Part(o.key, r); err != nil { // the file or the drive turned out to be lost
+		return nil, nil, nil, false, err
+	}
+	return append(bad, hidden...), hidden, u, more, nil
+}
+
 // objectThere is an object on a replica, which we ask as the group's primary.
 type objectThere struct {
 	ctx   context.Context

@@ -248,6 +248,44 @@ func TestCheckRepairs(t *testing.T) {
 	})
 }
 
+// The drive has damaged blocks and headers, and the page cache still has the right bytes. A check
+// finds and repairs them, on a primary and on a secondary. An only copy is repaired from the cache.
+func TestCheckReadsTheDrive(t *testing.T) {
+	for _, nodes := range []int{3, 1} {
+		t.Run(fmt.Sprint(nodes, " nodes"), func(t *testing.T) {
+			world.Run(t, world.Options{Nodes: nodes, Groups: 4}, func(t *testing.T, w *world.World) {
+				scrubbing(w, "1")
+				data, m := filled(w), w.Machine(0)
+				files := objects(m)
+				for _, name := range files {
+					for _, at := range []int64{dataAt, dataAt + 500*objstore.BlockSize, 10} { // the last is in the header
+						if err := m.FS().FlipBeneath(name, at*8); err != nil {
+							t.Fatal(err)
+						}
+					}
+				}
+				if repaired, left, findings := checked(w); repaired != uint64(2*len(files)) || left != 0 || len(findings) > 0 {
+					t.Errorf("%d blocks were bad: %d repaired, %d left, %q", 2*len(files), repaired, left, findings)
+				}
+				if headers, _ := found(w, m); headers < uint64(len(files)) {
+					t.Errorf("%d of %d headers were found", headers, len(files))
+				}
+				time.Sleep(time.Minute)
+				m.CutPower()
+				m.Start()
+				w.Until(time.Minute, "every group is whole", w.WholeNow)
+				if repaired, left, findings := checked(w); repaired+left != 0 || len(findings) > 0 {
+					t.Errorf("without the cache: %d repaired, %d left, %q", repaired, left, findings)
+				}
+				got := make([]byte, len(data))
+				if _, err := w.Program("reader").Disk("alpha").ReadAt(got, 0); err != nil || !bytes.Equal(got, data) {
+					t.Errorf("the data has changed: %v", err)
+				}
+			})
+		})
+	}
+}
+
 // A set of three may not get smaller, and its primary does not reach one member, which is in
 // service. A block that is bad on the primary is read all the same, from the third; one that is bad
 // on the third stays readable while its scrub asks for a repair, which would have to wait.

@@ -250,6 +250,24 @@ func (f *FS) Flip(name string, bit int64) error {
 	return nil
 }
 
+// FlipBeneath changes one bit of a synced file on the drive only. The page cache keeps the right
+// bytes until they are dropped.
+func (f *FS) FlipBeneath(name string, bit int64) error {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	_, _, i := f.lookup(name)
+	if i == nil || bit/8 >= i.size {
+		return fmt.Errorf("flip bit %d of %s: %w", bit, name, fs.ErrNotExist)
+	}
+	p := i.page(f, bit/8/pageSize)
+	at := int(bit / 8 % pageSize)
+	p.touch(at, at+1)
+	p.old[at] ^= 1 << (bit % 8)
+	p.dirty, p.lost = 0, p.lost|1<<(at/sectorSize)
+	i.failures++
+	return nil
+}
+
 // MakeUnreadable has reads of the page at an offset fail with EIO until it is written, as those of
 // a bad sector do.
 func (f *FS) MakeUnreadable(name string, off int64) error {
