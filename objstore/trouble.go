@@ -109,6 +109,14 @@ func (s *Store) isGone() bool {
 	return true
 }
 
+// TestWrite writes and syncs a file without a name. An error ends the store as that of any write
+// does, which Err then shows.
+func (s *Store) TestWrite() {
+	if err := vfs.Probe(s.fs, filepath.Join(s.cfg.Dir, "obj")); err != nil {
+		s.writeError("write a test file", err)
+	}
+}
+
 // readsNothing reports whether the drive fails to read two files that every store has.
 func (s *Store) readsNothing() bool {
 	for _, name := range []string{"identity", "catalog"} {

@@ -246,6 +246,19 @@ func (l local) Nodes(ctx context.Context) ([]Node, error) {
 	return withBlocked(l.s.node.Map(), l.s.monitor.Nodes(ctx)), nil
 }
 
+func (l local) TestDrives(ctx context.Context) ([]Node, error) {
+	nodes, err := l.Nodes(ctx)
+	l.s.doctor.TestDrives(ctx, nodes)
+	return nodes, err
+}
+
+func (l local) getNodes(_ http.ResponseWriter, r *http.Request) (any, error) {
+	if r.URL.Query().Get("test-drives") == "1" {
+		return l.TestDrives(r.Context())
+	}
+	return l.Nodes(r.Context())
+}
+
 func (l local) Node(context.Context) (Node, error) { return l.s.monitor.ThisNode(), nil }
 
 func (l local) Usage(ctx context.Context, all bool) (Usage, error) {

@@ -125,7 +125,10 @@ func (t *turn) try(ctx context.Context) (done bool, err error) {
 	if err != nil {
 		return false, err
 	}
-	s, err := t.survey(ctx)
+	s, err := t.survey(ctx, t.Reports.Nodes)
+	if err == nil && s.obstacles(n.ID).Permit(r.Restart) {
+		s, err = t.survey(ctx, t.testedNodes)
+	}
 	if err != nil {
 		return false, err
 	}

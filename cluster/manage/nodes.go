@@ -172,6 +172,9 @@ func (m *Manager) RemoveNode(ctx context.Context, r NodeRequest) (Done, error) {
 	if err := m.confirm(reason, "%s", text); err != nil {
 		return Done{}, err
 	}
+	if err := m.checkOtherDrives(ctx, now, n.ID); err != nil {
+		return Done{}, err
+	}
 	if err := m.checkRemoval(ctx, n.ID); err != nil {
 		return Done{}, err
 	}

@@ -141,6 +141,8 @@ type Node struct {
 
 	ClockAhead float64 `json:"clockAhead,omitempty" description:"seconds by which its clock is at least ahead of that of the node that asked it; negative: behind"`
 
+	DriveFault string `json:"driveFault,omitempty" description:"only with test-drives: why its drives cannot be relied on"`
+
 	// PeerAddrs is a pointer so that Node stays comparable: see PeerAddresses.
 	PeerAddrs *[]string `json:"peerAddrs,omitempty" description:"the addresses that other nodes prefer to host and port"`
 }

@@ -36,10 +36,10 @@ type Guest struct {
 	Fills  bool   `json:"fills,omitempty" description:"the client is no guest, but the restore or import that still copies the VDI's data"`
 }
 
-// OKToStop checks whether the cluster can spare some nodes now. It reserves nothing:
-// StartMaintenance does.
+// OKToStop checks whether the cluster can spare some nodes now. Before it says yes, the nodes test
+// their drives. It reserves nothing: StartMaintenance does.
 func (m *Manager) OKToStop(ctx context.Context, r StopRequest) (StopCheck, error) {
-	s, err := m.survey(ctx)
+	s, err := m.survey(ctx, m.Reports.Nodes)
 	if err != nil {
 		return StopCheck{}, err
 	}
@@ -57,7 +57,13 @@ func (m *Manager) OKToStop(ctx context.Context, r StopRequest) (StopCheck, error
 		}
 	}
 	slices.Sort(ids)
-	return s.check(slices.Compact(ids)...), nil
+	ids = slices.Compact(ids)
+	if s.obstacles(ids...).Permit(false) {
+		if s, err = m.survey(ctx, m.testedNodes); err != nil {
+			return StopCheck{}, err
+		}
+	}
+	return s.check(ids...), nil
 }
 
 // survey is the map together with what the nodes report.
@@ -66,8 +72,8 @@ type survey struct {
 	nodes []Node
 }
 
-func (m *Manager) survey(ctx context.Context) (survey, error) {
-	nodes, err := m.Reports.Nodes(ctx) // first, because a silent node delays it
+func (m *Manager) survey(ctx context.Context, ask func(context.Context) ([]Node, error)) (survey, error) {
+	nodes, err := ask(ctx) // first, because a silent node delays it
 	if err != nil {
 		return survey{}, err
 	}
@@ -81,8 +87,25 @@ func (m *Manager) survey(ctx context.Context) (survey, error) {
 	return survey{Named(now, nodes), nodes}, nil
 }
 
+// obstacles counts on a node that has failed the test of its drives as little as on a silent one.
+// It may not know yet which copies it has lost.
 func (s survey) obstacles(ids ...state.NodeID) state.Obstacles {
-	return StopObstacles(s.now, s.nodes, ids...)
+	nodes := slices.Clone(s.nodes)
+	var unreliable []Node
+	for i, n := range nodes {
+		if n.DriveFault != "" && !slices.Contains(ids, n.ID) {
+			nodes[i].Self, unreliable = nil, append(unreliable, n)
+		}
+	}
+	o := StopObstacles(s.now, nodes, ids...)
+	if len(o.Reasons) == 0 {
+		return o
+	}
+	for _, n := range unreliable {
+		silent := "node " + s.now.NodeName(n.ID) + " does not respond"
+		o.Reasons = append(slices.DeleteFunc(o.Reasons, func(r string) bool { return r == silent }), driveFaultText(s.now, n))
+	}
+	return o
 }
 
 // StopObstacles says why guests would have to wait if the nodes ids stopped now.

@@ -11,8 +11,10 @@ import (
 	"syscall"
 	"time"
 
+	"github.com/sheepdog-go/sheepdog/cluster/admin/doctor"
 	"github.com/sheepdog-go/sheepdog/cluster/manage"
 	"github.com/sheepdog-go/sheepdog/cluster/node"
+	"github.com/sheepdog-go/sheepdog/cluster/wire"
 	"github.com/sheepdog-go/sheepdog/internal/backupdir"
 	"github.com/sheepdog-go/sheepdog/internal/certs"
 	"github.com/sheepdog-go/sheepdog/internal/version"
@@ -76,6 +78,9 @@ func (m *machine) Examine(ctx context.Context, x *manage.Examination, syncDrives
 				if syncDrives && (d.Store == nil || !d.Store.Space().Full) {
 					p.Sync, p.Fault = syncTime(fsys, d.Dir)
 				}
+				if p.Fault != "" && d.Store != nil {
+					d.Store.TestWrite() // the store decides whether the drive has failed
+				}
 				return p
 			})
 			if p.Path = d.Dir; err != nil {
@@ -95,7 +100,7 @@ func (m *machine) Examine(ctx context.Context, x *manage.Examination, syncDrives
 func withinTime[T any](ctx context.Context, probing *sync.Map, dir string, probe func() T) (none T, err error) {
 	result := make(chan T, 1)
 	if _, busy := probing.LoadOrStore(dir, true); busy {
-		return none, errors.New("an earlier test write has not finished")
+		return none, errors.New(doctor.ProbeBusy)
 	}
 	go func() {
 		p := probe()
@@ -142,7 +147,12 @@ func (m *machine) MTU(ctx context.Context, addr string) (mtu int) {
 	if m.n.options.Node.Net != nil {
 		return 0
 	}
-	c, err := new(net.Dialer).DialContext(ctx, "udp", addr)
+	host, port, _ := net.SplitHostPort(addr)
+	ips, err := wire.Resolve(ctx, host)
+	if err != nil {
+		return 0
+	}
+	c, err := new(net.Dialer).DialContext(ctx, "udp", net.JoinHostPort(ips[0].String(), port))
 	if err != nil {
 		return 0
 	}

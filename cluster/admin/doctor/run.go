@@ -95,8 +95,10 @@ func (d *Doctor) examine(ctx context.Context, n *manage.Node, r manage.DoctorReq
 
 // ExamineSelf takes the measurements of this node.
 func (d *Doctor) ExamineSelf(ctx context.Context, r manage.DoctorRequest) (x manage.Examination) {
-	for _, addr := range d.neighbours() {
-		x.Links = append(x.Links, d.probePaths(ctx, addr, !slices.Contains(r.Skip, Throughput))...)
+	if !slices.Contains(r.Skip, skipLinks) {
+		for _, addr := range d.neighbours() {
+			x.Links = append(x.Links, d.probePaths(ctx, addr, !slices.Contains(r.Skip, Throughput))...)
+		}
 	}
 	x.Certificates = monitor.Certificates(d.Trust)
 	if d.Machine != nil {
