@@ -250,7 +250,7 @@ func (w *Watcher) nodes() []string {
 			}
 		}
 	}
-	list = append(append(list, w.cfg.Nodes...), rest...)
+	list = append(append(list, w.givenNodes()...), rest...)
 	for _, addr := range later {
 		if slices.Contains(list, addr) {
 			list = append(slices.DeleteFunc(list, func(a string) bool { return a == addr }), addr)
@@ -440,7 +440,7 @@ func (s *watchStream) run(addr string) error {
 	every := time.NewTicker(watchSilenceMax / silentLooks)
 	defer every.Stop()
 	var silent silence
-	for {
+	for looks := 0; ; {
 		select {
 		case <-s.ended:
 			s.w.worked(addr, false)
@@ -468,6 +468,9 @@ func (s *watchStream) run(addr string) error {
 			s.w.mu.Unlock()
 			conn.Close(fmt.Errorf("%s does not respond", addr))
 			continue
+		}
+		if looks++; looks%namesLooks == 0 {
+			s.askNames(conn)
 		}
 		conn.Send(&wire.Header{Kind: wire.KindPing, ID: 2}, nil, nil, nil)
 		conn.Flush()
@@ -520,6 +523,9 @@ func (s *watchStream) Frame(conn *wire.Conn, f *wire.Frame, _ *wire.Batch) {
 		} else if strings.HasPrefix(string(f.Meta), levelRefusalPrefix) {
 			err = levelRefusal(f.Meta)
 		}
+	case wire.KindWho | wire.KindAnswer:
+		takeNames(f)
+		return
 	default:
 		return
 	}
@@ -530,6 +536,7 @@ func (s *watchStream) Frame(conn *wire.Conn, f *wire.Frame, _ *wire.Batch) {
 	if !s.useful.Load() {
 		s.useful.Store(true)
 		s.w.worked(s.addr, true)
+		s.askNames(conn)
 	}
 }
 

@@ -102,7 +102,7 @@ func (g *Gossip) look(s *seed) bool {
 	if time.Since(s.resolved) < resolvePeriod {
 		return false
 	}
-	ips, err := resolve(g.ctx, s.host)
+	ips, err := g.resolveSoon(s.host)
 	if err != nil {
 		if !s.failed && g.ctx.Err() == nil {
 			g.log.Warn("cannot resolve a name in --join; retrying", "join", s.host, "error", err,
@@ -117,6 +117,14 @@ func (g *Gossip) look(s *seed) bool {
 		s.at = append(s.at, netip.AddrPortFrom(ip, s.port))
 	}
 	return true
+}
+
+// resolveSoon does not let one name hold up the other seeds. A slow lookup continues, and a later
+// call gets its result.
+func (g *Gossip) resolveSoon(host string) ([]netip.Addr, error) {
+	ctx, cancel := context.WithTimeout(g.ctx, joinPeriod)
+	defer cancel()
+	return resolve(ctx, host)
 }
 
 // reached says whether there is nothing to join at an address: the node there is known, or somebody
@@ -181,9 +189,7 @@ func (g *Gossip) checkKnown(told bool) bool {
 	if g.cfg.Known == "" || g.cfg.Known == g.cfg.Host {
 		return false
 	}
-	ctx, cancel := context.WithTimeout(g.ctx, joinPeriod)
-	defer cancel()
-	ips, err := resolve(ctx, g.cfg.Known)
+	ips, err := g.resolveSoon(g.cfg.Known)
 	if err != nil {
 		return told
 	}

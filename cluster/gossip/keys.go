@@ -3,6 +3,7 @@ package gossip
 import (
 	"bytes"
 	"math/rand/v2"
+	"net"
 	"slices"
 )
 
@@ -43,7 +44,14 @@ func (g *Gossip) visitMember() {
 		return
 	}
 	addr := missing[rand.IntN(len(missing))]
-	if _, err := g.ml.Join([]string{addr}); err != nil {
+	host, port, _ := net.SplitHostPort(addr)
+	ips, err := g.resolveSoon(host) // memberlist would need DNS for a name
+	for _, ip := range ips {
+		if _, err = g.ml.Join([]string{net.JoinHostPort(ip.String(), port)}); err == nil {
+			break
+		}
+	}
+	if err != nil {
 		g.log.Debug("gossip: join", "addr", addr, "err", err)
 	}
 }

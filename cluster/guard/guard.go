@@ -39,6 +39,8 @@ type line struct {
 	Bye    bool         `json:"bye,omitempty"`
 	// Tags has those of Addrs that are peer addresses, with the nodes that must answer there.
 	Tags map[string]wire.NodeTag `json:"tags,omitempty"`
+	// Names has the addresses of the host names in Addrs: the report must not wait for DNS.
+	Names wire.Names `json:"names,omitzero"`
 	// TLS is the node's identity; nil in an open cluster.
 	TLS *trust.Credentials `json:"tls,omitempty"`
 }
@@ -109,7 +111,7 @@ func (g *Guard) Pid() int { return g.cmd.Process.Pid }
 
 // Tell says who the daemon is now and whom to tell of its death. tags marks the peer addresses.
 func (g *Guard) Tell(m state.Member, addrs []string, tags map[string]wire.NodeTag, as *trust.Credentials) error {
-	return g.write(line{Member: m, Addrs: addrs, Tags: tags, TLS: as})
+	return g.write(line{Member: m, Addrs: addrs, Tags: tags, Names: wire.Remembered(), TLS: as})
 }
 
 func (g *Guard) write(l line) error {

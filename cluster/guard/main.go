@@ -78,6 +78,7 @@ func run(in io.Reader, n wire.Network) error {
 				return err
 			}
 			if last, ok := lastWord(heard, last); ok {
+				wire.Remember(last.Names)
 				if n, err = last.TLS.Over(wire.Greeter{Network: n, Tags: last.Tags}); err != nil {
 					return err
 				}

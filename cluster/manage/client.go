@@ -17,6 +17,7 @@ import (
 	"time"
 
 	"github.com/sheepdog-go/sheepdog/cluster/state"
+	"github.com/sheepdog-go/sheepdog/cluster/wire"
 )
 
 // answerBytesMax bounds every answer but the map, which is read as it comes and may have any size.
@@ -54,9 +55,7 @@ func (c *Client) Observed(o Observer) *Client {
 const dialTimeout = 5 * time.Second
 
 // NewClient returns a client of the node at addr (host:port). Nothing is sent yet.
-func NewClient(addr string) *Client {
-	return newClient(addr, (&net.Dialer{Timeout: dialTimeout}).DialContext)
-}
+func NewClient(addr string) *Client { return NewClientOn(wire.TCP{}, addr) }
 
 // Network connects to a node's port.
 type Network interface {
@@ -65,12 +64,8 @@ type Network interface {
 
 // NewClientOn is NewClient by a network of the caller's: a node's own, or a simulated one.
 func NewClientOn(n Network, addr string) *Client {
-	return newClient(addr, func(_ context.Context, _, addr string) (net.Conn, error) { return n.Dial(addr, dialTimeout) })
-}
-
-func newClient(addr string, dial func(ctx context.Context, network, addr string) (net.Conn, error)) *Client {
-	connect := func(ctx context.Context, network, addr string) (net.Conn, error) {
-		conn, err := dial(ctx, network, addr)
+	connect := func(ctx context.Context, _, addr string) (net.Conn, error) {
+		conn, err := wire.DialOnce(ctx, n.Dial, addr, dialTimeout)
 		if err != nil {
 			return nil, err
 		}

@@ -138,7 +138,7 @@ func hostNames(ctx context.Context, host string) []string {
 	if net.ParseIP(host) != nil {
 		return names
 	}
-	ctx, cancel := context.WithTimeout(ctx, 5*time.Second)
+	ctx, cancel := context.WithTimeout(ctx, 15*time.Second) // a dead name server costs 5 s
 	defer cancel()
 	addrs, _ := net.DefaultResolver.LookupHost(ctx, host) // none: it is known by its name
 	names = append(names, addrs...)

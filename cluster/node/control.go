@@ -80,6 +80,10 @@ func (k *control) Frame(c *wire.Conn, f *wire.Frame, b *wire.Batch) {
 	case wire.KindRenew:
 		k.answerRenew(c, f, b)
 	case wire.KindWho:
+		if f.Flags&wire.FlagNames != 0 {
+			reply(c, f.Header, wire.StatusOK, k.n.namesFor(c), b)
+			return
+		}
 		w := k.who()
 		reply(c, f.Header, wire.StatusOK, w.Append(nil), b)
 	case wire.KindClosed:

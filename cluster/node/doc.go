@@ -32,7 +32,7 @@
 //	epoch/applied.json the history that it knows to be committed (history.go)
 //
 // These files have checksums. The node scrubs and repairs them (metadata.go), and compares its
-// cluster map with the other nodes' (compare.go).
+// cluster map with the other nodes' (compare.go). epoch/names.json is only a cache (hostnames.go).
 //
 // Its disks are those of node.json: named on the command line at the first start or added later
 // (disks.go). What a disk is:
@@ -73,6 +73,7 @@
 //	scrubMetadata, compareMaps  check the node's files, and its map against the others'
 //	balance    on the leader, carries out the plans of package balance
 //	networks.run, Paths.Run  keep the peer addresses in the map; probe the paths (networks.go)
+//	keepHostNames  resolves the nodes' host names, and saves their addresses (hostnames.go)
 //	followTrust, keepTrust  end the connections of removed nodes; keep the keys current
 //
 // All end with Stop.

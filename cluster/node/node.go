@@ -110,6 +110,7 @@ func (n *Node) start() error {
 	n.port.serve(run, n.control.connect)
 	run(func() { n.port.net.Serve(n.life.ctx, n.port.through, n.nodeAt) })
 	run(n.networks.run)
+	run(n.keepHostNames)
 	run(func() { n.networks.paths.Run(n.life.ctx) })
 	run(n.followTrust)
 	run(n.keepTrust)

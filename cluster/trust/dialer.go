@@ -83,6 +83,12 @@ func (d *Dialer) known() (t *state.Trust, local *tls.Certificate) {
 // Dial reaches a node. The connection is plain only if the client has no credentials, or if the
 // cluster's nodes do not speak TLS themselves.
 func (d *Dialer) Dial(addr string, timeout time.Duration) (net.Conn, error) {
+	if _, real := d.cfg.Net.(wire.TCP); real && wire.NameOf(addr) != "" {
+		// askHome must know whether the name is this machine's, or root would be a stranger there.
+		if _, err := wire.ResolveToDial(addr, timeout/2); err != nil {
+			return nil, err
+		}
+	}
 	d.askHome(max(timeout, askTimeout), addr)
 	end := time.Now().Add(timeout)
 	nc, err := d.cfg.Net.Dial(addr, timeout)
@@ -232,6 +238,9 @@ func (d *Dialer) askHome(timeout time.Duration, addrs ...string) {
 		}
 		if slices.Contains(addrs[:i], addr) || time.Now().Before(d.asked[addr]) {
 			continue
+		}
+		if _, err := wire.ResolveToDial(addr, timeout/4); err != nil {
+			continue // it may be known at the next dial
 		}
 		at, own := OnThisMachine(ctx, addr)
 		if !own || errors.Is(d.askLocal(ctx, at, timeout), context.DeadlineExceeded) {

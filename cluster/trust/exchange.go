@@ -109,11 +109,11 @@ func openExchange(ctx context.Context, n wire.Network, addr, name string, key *e
 	if err != nil {
 		return nil, err
 	}
-	end := time.Now().Add(timeout)
-	nc, err := n.Dial(addr, min(timeout, askTimeout))
+	nc, err := wire.DialOnce(ctx, n.Dial, addr, min(timeout, askTimeout))
 	if err != nil {
 		return nil, err
 	}
+	end := time.Now().Add(timeout)
 	cfg := clientConfig(cert, func([]*x509.Certificate) error { return nil })
 	cfg.NextProtos = []string{exchangeProtocol}
 	c := wire.TLSClient(nc, cfg)

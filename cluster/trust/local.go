@@ -4,6 +4,7 @@ import (
 	"context"
 	"crypto"
 	"net"
+	"net/netip"
 	"os"
 	"slices"
 
@@ -98,8 +99,10 @@ func OnThisMachine(ctx context.Context, addr string) (string, bool) {
 	if err != nil {
 		return "", false
 	}
-	ip := ips[0]
-	return net.JoinHostPort(ip.String(), port), ip.IsLoopback() || ip.IsUnspecified() || slices.Contains(OwnAddresses(), ip.String())
+	i := slices.IndexFunc(ips, func(ip netip.Addr) bool {
+		return ip.IsLoopback() || ip.IsUnspecified() || slices.Contains(OwnAddresses(), ip.String())
+	})
+	return net.JoinHostPort(ips[max(i, 0)].String(), port), i >= 0
 }
 
 // OwnAddresses are the IP addresses of this machine's interfaces.

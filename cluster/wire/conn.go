@@ -97,6 +97,9 @@ func (c *Conn) Start() {
 // RemoteAddr says who is at the other end.
 func (c *Conn) RemoteAddr() string { return c.nc.RemoteAddr().String() }
 
+// LocalAddr is this end's address.
+func (c *Conn) LocalAddr() string { return c.nc.LocalAddr().String() }
+
 // Close ends the connection; Handler.Closed follows with err. It may be called more than once.
 func (c *Conn) Close(err error) {
 	c.mu.Lock()

@@ -18,9 +18,10 @@
 // whose magic, lengths or crc are wrong ends the connection: nothing after it can be trusted.
 //
 // A Network makes the connections. Paths chooses among a node's addresses, and goes through a third
-// node if none works.
+// node if none works. Resolve finds the addresses of host names, and remembers them for the process.
 //
 // Goroutines: one reader per connection, started by Start, ended by Close or by the peer; one
 // writer per connection, for what the socket did not take at once. The reader handles every frame
 // that has arrived, then ends its Batch: one journal write, one write per peer, for all of them.
+// One goroutine runs for each name that is being looked up, for at most lookupMax.
 package wire

@@ -79,7 +79,7 @@ const (
 	KindClosed  Kind = 66 // a primary to the leader: Closed report of a snapshot (R22)
 	KindKeep    Kind = 67 // a client program keeps its sessions alive: client id (L)
 	KindJoin    Kind = 68 // a node asks to be admitted to raft: JSON
-	KindWho     Kind = 69 // who are you: → JSON identity
+	KindWho     Kind = 69 // who are you: → JSON identity; with FlagNames → JSON Names
 
 	// A node to a node that can do level 3, whatever the cluster's level is.
 	KindRescue Kind = 75 // a step of a rescue: JSON → JSON (cluster/node/rescuesurvey.go)

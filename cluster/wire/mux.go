@@ -1,6 +1,7 @@
 package wire
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"io"
@@ -225,12 +226,20 @@ type Network interface {
 // from.
 type TCP struct{ From string }
 
+// Dial resolves a name as Resolve does. Among several addresses it takes one whose process reacts.
 func (t TCP) Dial(addr string, timeout time.Duration) (net.Conn, error) {
+	if NameOf(addr) != "" {
+		return t.dialName(addr, timeout)
+	}
+	return t.connect(context.Background(), addr, timeout)
+}
+
+func (t TCP) connect(ctx context.Context, addr string, timeout time.Duration) (net.Conn, error) {
 	d := net.Dialer{Timeout: timeout, KeepAlive: 5 * time.Second, Control: endUnacknowledged}
 	if t.From != "" {
 		d.LocalAddr = &net.TCPAddr{IP: net.ParseIP(t.From)}
 	}
-	return d.Dial("tcp", addr)
+	return d.DialContext(ctx, "tcp", addr)
 }
 
 // unacknowledgedMax is for how long a machine may leave what was sent to it without a sign: the

@@ -77,11 +77,21 @@ func mayStandIn(c *cli.Context, config nodes.Config) bool {
 		!slices.ContainsFunc(ownNodeCommands, func(name string) bool { return strings.Contains(c.Command.HelpName, " "+name) })
 }
 
+// chooseOf returns addr, or one node's address if addr is a name of several. The command then stays
+// with that one.
+func chooseOf(c *cli.Context, addr string) (string, error) {
+	chosen, err := nodes.Choose(c.Context, []string{addr})
+	if err == nil && chosen != addr {
+		err = c.Set("address", chosen)
+	}
+	return chosen, err
+}
+
 // standIn returns own, or another node of the cluster if this machine's is down. The command then
 // stays with that one.
 func standIn(c *cli.Context, own string) (string, error) {
 	if !mayStandIn(c, nodes.Configured()) || !nodes.Down(c.Context, own) {
-		return own, nil
+		return chooseOf(c, own)
 	}
 	other, err := nodes.Choose(c.Context, append(otherNodes(c, own), own))
 	if err != nil && strings.Contains(err.Error(), trust.ErrRemoved.Error()) { // the API sends only its text

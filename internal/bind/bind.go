@@ -23,8 +23,8 @@ const (
 	tryEvery = time.Second
 )
 
-// resolve is wire.Resolve; tests have names of their own.
-var resolve = wire.Resolve
+// resolve is wire.ResolveFresh; tests have names of their own.
+var resolve = wire.ResolveFresh
 
 // Address is host:port with an IP address of this machine in place of a name. A host that is an
 // address, or empty, stays as it is.

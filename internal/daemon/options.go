@@ -9,6 +9,7 @@ import (
 
 	"github.com/sheepdog-go/sheepdog/cluster/client"
 	"github.com/sheepdog-go/sheepdog/cluster/node"
+	"github.com/sheepdog-go/sheepdog/cluster/nodedir"
 	"github.com/sheepdog-go/sheepdog/cluster/trust"
 	"github.com/sheepdog-go/sheepdog/cluster/wire"
 	"github.com/sheepdog-go/sheepdog/internal/bind"
@@ -70,6 +71,9 @@ func (o *Options) resolve(ctx context.Context) (err error) {
 	o.nbd = o.Node.NBD
 	if o.Node.Net != nil {
 		return nil // a simulation has its own
+	}
+	if len(o.Node.Dirs) > 0 {
+		wire.Remember(nodedir.ReadNames(o.Node.Dirs[0]))
 	}
 	if o.nbd != "" {
 		if o.nbd, err = bind.Address(ctx, o.nbd, o.Node.Logger); err != nil {

@@ -138,7 +138,7 @@ func (r *Request) chooseIP(ctx context.Context) (netip.Addr, error) {
 }
 
 func answers(ctx context.Context, addr string) bool {
-	c, err := (&net.Dialer{Timeout: dialTimeout}).DialContext(ctx, "tcp", addr)
+	c, err := wire.DialOnce(ctx, wire.TCP{}.Dial, addr, dialTimeout)
 	if err == nil {
 		c.Close()
 	}

@@ -6,7 +6,9 @@ import (
 	"net/netip"
 	"os"
 	"regexp"
+	"slices"
 	"strings"
+	"sync"
 
 	"github.com/sheepdog-go/sheepdog/cluster/nodedir"
 	"github.com/sheepdog-go/sheepdog/cluster/textfile"
@@ -33,7 +35,22 @@ type Config struct {
 }
 
 // Configured reads the machine's configuration. A file that cannot be read counts as empty.
-func Configured() Config { return parseConfig(configText()) }
+func Configured() Config {
+	c := parseConfig(configText())
+	namesRecalled.Do(c.recallNames)
+	return c
+}
+
+var namesRecalled sync.Once
+
+// recallNames lets a program reach its machine's node by name while DNS is down. The name server
+// may be a guest that this program is about to start.
+func (c Config) recallNames() {
+	named := func(addr string) bool { return wire.NameOf(addr) != "" }
+	if c.Dir != "" && slices.ContainsFunc(Split(c.Own+","+c.Peers, 0), named) {
+		wire.Remember(nodedir.ReadNames(c.Dir))
+	}
+}
 
 // Variables are all that the machine's configuration sets.
 func Variables() map[string]string { return variables(configText()) }

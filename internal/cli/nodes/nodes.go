@@ -10,6 +10,9 @@ import (
 	"strconv"
 	"strings"
 	"time"
+
+	"github.com/sheepdog-go/sheepdog/cluster/manage"
+	"github.com/sheepdog-go/sheepdog/cluster/wire"
 )
 
 const (
@@ -51,10 +54,16 @@ type answer struct {
 }
 
 // Choose returns the first of some nodes that serves, or else the first that answers at all. It
-// does not ask a single node: the command will.
+// does not ask a single node: the command will. A single name may stand for several nodes.
 func Choose(ctx context.Context, addrs []string) (string, error) {
 	if len(addrs) == 1 {
-		return addrs[0], nil
+		addr := addrs[0]
+		if err := awaitName(ctx, addr); err != nil {
+			return "", err
+		}
+		if addrs = wire.Machines(addr); addrs == nil {
+			return addr, nil
+		}
 	}
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
@@ -89,7 +98,22 @@ func Choose(ctx context.Context, addrs []string) (string, error) {
 	return idle, nil
 }
 
+// awaitName resolves a name before any time limit begins.
+func awaitName(ctx context.Context, addr string) error {
+	host := wire.NameOf(addr)
+	if host == "" {
+		return nil
+	}
+	if _, err := wire.Resolve(ctx, host); err != nil {
+		return &manage.ConnError{Addr: addr, Err: err}
+	}
+	return nil
+}
+
 func ask(ctx context.Context, addr string) answer {
+	if err := awaitName(ctx, addr); err != nil {
+		return answer{addr: addr, err: err}
+	}
 	ctx, cancel := context.WithTimeout(ctx, answerTimeout)
 	defer cancel()
 	a := Admin(addr)

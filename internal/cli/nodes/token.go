@@ -105,6 +105,9 @@ type userNetwork struct {
 // Dial returns a *state.Error if the cluster refuses the token.
 func (n *userNetwork) Dial(addr string, timeout time.Duration) (net.Conn, error) {
 	if n.dialer.Load() == nil {
+		if _, err := wire.ResolveToDial(addr, timeout); err != nil { // a slow lookup would use up the login's time
+			return nil, err
+		}
 		if err := n.login(addr); err != nil {
 			return nil, n.explain(addr, &net.OpError{Op: "dial", Net: "tls", Err: err})
 		}
