@@ -48,6 +48,9 @@ type Leader struct {
 	ruleLast map[workingVDI]time.Time // when a rule's snapshot was begun
 	minutes  minutes
 
+	temporaries   []*state.VDI
+	temporaryNext time.Time
+
 	quiescing []*state.VDI              // those with a request for a quiesced snapshot
 	hooked    map[quiesceStep]time.Time // when each step was first seen
 
@@ -147,6 +150,7 @@ func (l *Leader) step(ctx context.Context, m *state.Map) {
 			l.quiesces(ctx, m)
 		}
 		l.byRules(ctx, m)
+		l.purgeTemporaries(ctx, m)
 		l.ageTrash(ctx, m)
 		l.countWrites(ctx, m)
 		l.maintenance(ctx, m)
@@ -194,7 +198,7 @@ func (l *Leader) look(m *state.Map) {
 		l.hands = l.hands || v.Handover != nil
 		l.trashed = l.trashed || v.Trash != nil
 	}
-	l.ruled, l.blocking = ruled(m), m.BlockingNodes()
+	l.ruled, l.temporaries, l.blocking = ruled(m), temporaries(m), m.BlockingNodes()
 	l.pools.look(m)
 	l.mu.Lock()
 	defer l.mu.Unlock()
