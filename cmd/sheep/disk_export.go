@@ -169,7 +169,7 @@ func (s *shell) writeImage(ctx context.Context, x *offlineExport, im *offline.Im
 	defer bars.end()
 	report := func(phase string, done, total uint64) { bars.set(phase, int64(done), int64(total)) }
 	if x.File == "-" {
-		return source.WriteRange(ctx, s.out, 0, source.Size, report)
+		return cmp.Or(source.WriteRange(ctx, s.out, 0, source.Size, report), s.syncOutput())
 	}
 	err := source.ToFile(ctx, x.File, x.format, x.compression, report)
 	if first := failed.Load(); first != nil && err != nil {

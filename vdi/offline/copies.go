@@ -74,6 +74,7 @@ func (v *View) rateCopies() {
 		v.copies[id] = list
 	}
 	if ahead > 0 && v.maps[0].log != nil {
+		v.mapLags = true
 		v.warnf("%d placement groups were written after the cluster map in %s ends: add the first directory of the node that stopped last",
 			ahead, v.maps[0].drive.Path)
 	}

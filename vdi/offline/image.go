@@ -91,6 +91,10 @@ func (v *View) Open(ctx context.Context, name, snap string, o Options) (*Image, 
 		return nil, fmt.Errorf("%w: layer %06x is newer than the cluster map and may hold later writes; add it with --layer %06[2]x, or leave it out with --stale",
 			ErrMissing, newer[0].Vid)
 	}
+	if v.mapLags && len(o.Layers) == 0 && !o.Stale {
+		return nil, fmt.Errorf("%w: the cluster went on after its map in %s ends, so copies that seem current may lack writes; "+
+			"add the first directory of the node that stopped last, or use --stale", ErrMissing, v.MapSource().Dir)
+	}
 	if h := v.Health(x); len(h.Stale) > 0 && o.Holes != nil && !o.Stale { // zeros would replace data that exists
 		return nil, fmt.Errorf("%w: %d of its %d placement groups have only out-of-date copies: use --stale together with --holes", ErrMissing, len(h.Stale), h.Groups)
 	}

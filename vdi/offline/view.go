@@ -34,6 +34,7 @@ type View struct {
 	m        *state.Map
 	copies   map[state.GroupID][]replica // the best first
 	warnings []string
+	mapLags  bool // the cluster went on after the raft log that the map comes from
 	layers   func() []Layer
 	shards   shardIndex
 }

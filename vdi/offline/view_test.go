@@ -199,6 +199,8 @@ func TestNewerLayersAreNeverGuessed(t *testing.T) {
 	run(t, world.Options{Level: 2}, func(t *testing.T, r *rig) {
 		r.create("vm")
 		r.write("vm")
+		r.create("other")
+		r.write("other")
 		r.leave(r.Machine(0))
 		r.snapshot("vm", "a")
 		r.Propose(&state.Command{ResizeVDI: &state.ResizeVDI{Name: "vm", Size: (objects + 1) * objectSize}})
@@ -215,6 +217,8 @@ func TestNewerLayersAreNeverGuessed(t *testing.T) {
 		fails(t, view, "vm", offline.Options{}, fmt.Sprintf("--layer %06x", vid))
 		holds(t, view, "vm", offline.Options{Stale: true}, r.want["vm:a"])
 		holds(t, view, "vm", offline.Options{Layers: []uint32{vid}}, r.want["vm"])
+		fails(t, view, "other", offline.Options{}, "the node that stopped last, or use --stale")
+		holds(t, view, "other", offline.Options{Stale: true}, r.want["other"])
 		if _, err := read(t, view, "vm", offline.Options{Layers: []uint32{vid + 1}}); !errors.Is(err, fs.ErrInvalid) {
 			t.Errorf("a layer that does not exist: %v", err)
 		}
