@@ -130,10 +130,11 @@ func (o *options) resolveTime(m *state.Map, log *slog.Logger) error {
 	if err != nil {
 		return err
 	}
-	log.Warn("serving an earlier state", "snapshot", s.Address(), "taken", units.Second(s.Frozen), "next", "`sheep vdi history` lists the others")
 	if rewind.IsAltered(s) {
-		log.Warn("that snapshot may not show that state: "+rewind.Altered, "snapshot", s.Address(), "next", "`sheep vdi history` marks such snapshots")
+		return fmt.Errorf("%s was taken at %s, but %s: choose an earlier time, or name that snapshot in place of --at to accept that",
+			s.Address(), units.Second(s.Frozen), rewind.Altered)
 	}
+	log.Warn("serving an earlier state", "snapshot", s.Address(), "taken", units.Second(s.Frozen), "next", "`sheep vdi history` lists the others")
 	o.export, o.target = cmp.Or(o.export, o.target), s.Address()
 	return nil
 }

@@ -49,10 +49,11 @@ func (s *shell) chosenSnapshot(c *cli.Context, name, snap string) (string, error
 	if err != nil {
 		return "", err
 	}
-	fmt.Fprintf(s.err, "Using %s, taken at %s.\n", found.Export, units.Second(found.Taken))
 	if found.Altered {
-		fmt.Fprintf(s.err, "Warning: %s.\n", rewind.Altered)
+		return "", fmt.Errorf("%s was taken at %s, but %s: choose an earlier time, or use -s %d in place of --at to accept that",
+			found.Export, units.Second(found.Taken), rewind.Altered, found.ID)
 	}
+	fmt.Fprintf(s.err, "Using %s, taken at %s.\n", found.Export, units.Second(found.Taken))
 	return fmt.Sprint(found.ID), nil
 }
 
