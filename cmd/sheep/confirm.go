@@ -15,6 +15,11 @@ import (
 
 var forceFlag = &cli.BoolFlag{Name: "force", Aliases: []string{"f"}, Usage: "do not ask for confirmation"}
 
+// forceFlagTo is -f for a command that asks nothing, but refuses a risk.
+func forceFlagTo(usage string) cli.Flag {
+	return &cli.BoolFlag{Name: forceFlag.Name, Aliases: forceFlag.Aliases, Usage: usage}
+}
+
 // confirm returns nil if -f was given or somebody at a terminal says yes. Without a terminal nobody
 // can: then only -f will do. The original's scripts pipe their answer in, so dog takes that too.
 func (s *shell) confirm(c *cli.Context, lines ...string) error {

@@ -10,12 +10,9 @@ import (
 	"slices"
 	"strings"
 	"syscall"
-	"time"
 
 	"github.com/urfave/cli/v2"
 
-	"github.com/sheepdog-go/sheepdog/cluster/client"
-	"github.com/sheepdog-go/sheepdog/cluster/manage"
 	"github.com/sheepdog-go/sheepdog/vdi/backup"
 	"github.com/sheepdog-go/sheepdog/vdi/image"
 )
@@ -105,8 +102,8 @@ func explainSource(c *cli.Context, err error, from, name string) error {
 	return err
 }
 
-// checkNewFile refuses the name of a file that exists, or that is meant as an address. piped is the
-// command that writes the same to stdout.
+// checkNewFile refuses the name of a file that exists, or that is meant as an address or a device.
+// piped is the command that writes the same to stdout.
 func (s *shell) checkNewFile(file, piped string) error {
 	if _, err := os.Lstat(file); err == nil {
 		if info, err := os.Stat(file); err == nil && !info.Mode().IsRegular() && !info.IsDir() {
@@ -119,7 +116,7 @@ func (s *shell) checkNewFile(file, piped string) error {
 	case image.URIOf(file) != "" || absent != nil && otherAddress.MatchString(file):
 		return systemf("it is an address, but not one that this command writes to: name a file, or pipe `%s` to another program", piped)
 	case absent == nil && strings.HasPrefix(dir+"/", "/dev/") && !strings.HasPrefix(dir+"/", "/dev/shm/"):
-		s.warn(fmt.Sprintf("there is no device %s, so this writes a file of that name, which a reboot removes", file))
+		return &coded{exitMissing, fmt.Sprintf("there is no device %s, and a reboot would remove a file in /dev: `lsblk -p` lists the devices", file)}
 	}
 	return nil
 }
@@ -144,29 +141,14 @@ func explainTarget(err error, file, piped, whenFull string) error {
 	return err
 }
 
-// watchWriters warns if a VDI has a writer, since its copy would show no single moment. The
-// function that it returns warns if one has come since. rest are the arguments after the VDI's
-// name.
-func (s *shell) watchWriters(c *cli.Context, cl *client.Client, d *client.Disk, rest ...string) (atEnd func()) {
-	before := cl.Map().VDI(d.Vid())
-	if before == nil || before.SnapID != 0 {
-		return func() {}
+// explainMoment adds the way out to the error of a copy that would not show one moment of a VDI.
+func explainMoment(c *cli.Context, err error, name string) error {
+	anyway := backup.Suggest("vdi read", []string{name}, "-f")
+	switch {
+	case errors.Is(err, image.ErrNoSnapshot):
+		return accessOf(c).Direct(fmt.Errorf("%w; copy a snapshot that exists, or stop the writer; %s reads the VDI anyway, and may mix data of different times", err, anyway))
+	case errors.Is(err, image.ErrWritten):
+		return fmt.Errorf("%w; repeat the command, or copy a snapshot", err)
 	}
-	warn := func(why string) {
-		snapshot := before.Name + ":copy-" + time.Now().Format("20060102-150405")
-		take := accessOf(c).Direct(errors.New(backup.Suggest("vdi snapshot", []string{snapshot})))
-		s.warn(fmt.Sprintf("%s %s, so the copy may mix data of different times; for a consistent one, run %v and `%s`",
-			before.Name, why, take, retyped(c, append([]string{snapshot}, rest...))))
-	}
-	if writers := manage.OwnersOf(cl.Map().SessionsOf(before.Vid)); len(writers) > 0 {
-		warn("is being written by " + strings.Join(writers, ", "))
-		return func() {}
-	}
-	return func() {
-		m := cl.Map()
-		now := m.VDI(d.Vid())
-		if len(m.SessionsOf(d.Vid())) > 0 || now != nil && now.SessGen != before.SessGen {
-			warn("was opened for writing meanwhile")
-		}
-	}
+	return err
 }

@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"io/fs"
 	"os"
-	"path/filepath"
 	"runtime/debug"
 	"strings"
 
@@ -26,7 +25,8 @@ func (s *shell) vdiImportCommand() *command {
 		Action: s.vdiImport, Flags: withKey(encryptFlag,
 			formatFlag("detected from the content"),
 			&cli.BoolFlag{Name: "other-files", Usage: "also read the files that the image refers to, such as its backing file"}, copiesFlag, compressFlag, classFlag,
-			nowFlag, importBandwidthFlag, sameDataFlag)},
+			nowFlag, importBandwidthFlag, sameDataFlag,
+			forceFlagTo("import an image that seems cut off or damaged, is in use, or has internal snapshots"))},
 		Topic: "Data in and out",
 		Args: []argument{{Name: "SOURCE", Help: "an image file, which may be compressed, an nbd:// or sheepdog:// address, or - for stdin", Complete: cmdline.Files},
 			{Name: "NAME", Help: "the new VDI's name", Complete: cmdline.Nothing}}, OwnCount: true, Values: values{"format": imageFormats},
@@ -102,7 +102,7 @@ func (s *shell) importImage(c *cli.Context, from, name string, keep redundancy) 
 	bars := bars{s: s}
 	defer bars.end()
 	o := image.Options{Format: c.String("format"), OtherFiles: c.Bool("other-files"), Report: func(done uint64) { bars.report("unpacking", done, 0) },
-		Alive: s.waits.Advance, Warn: s.warn}
+		Alive: s.waits.Advance, Force: c.Bool("force"), Warn: s.warn}
 	var im *image.Image
 	if from == "-" {
 		im, err = image.Read(c.Context, s.input(), o)
@@ -189,23 +189,21 @@ func (s *shell) vdiExport(c *cli.Context) error {
 	if err != nil {
 		return err
 	}
-	return s.withDisk(c, what, name, snap, true, func(cl *client.Client, d *client.Disk, source *image.Source) error {
-		again := to
-		if dir, base := filepath.Split(to); file { // this export takes the name
-			again = dir + "consistent-" + base
-		}
-		defer s.watchWriters(c, cl, d, again)()
+	export := func(ctx context.Context, source *image.Source) error {
 		bars := bars{s: s}
 		defer bars.end()
 		switch {
 		case file:
-			return explainTarget(source.ToFile(c.Context, to, format, compression, bars.report), to, piped,
+			return explainTarget(source.ToFile(ctx, to, format, compression, bars.report), to, piped,
 				"free some space, or end the name with .raw.zst, which needs the least")
 		case device:
-			return source.ToDevice(c.Context, to, bars.report)
+			return source.ToDevice(ctx, to, bars.report)
 		case to == "-":
-			return cmp.Or(source.WriteRange(c.Context, s.out, 0, source.Size, bars.report), s.syncOutput())
+			return cmp.Or(source.WriteRange(ctx, s.out, 0, source.Size, bars.report), s.syncOutput())
 		}
-		return source.ToServer(c.Context, to, bars.report)
+		return source.ToServer(ctx, to, bars.report)
+	}
+	return s.withDisk(c, what, name, snap, true, func(cluster staging.Cluster, d *client.Disk, keys client.Keys) error {
+		return image.WithMoment(c.Context, cluster, d, keys, export)
 	})
 }

@@ -48,7 +48,8 @@ func (s *shell) importNow(c *cli.Context, from, given string, keep redundancy) e
 		if err != nil {
 			return err
 		}
-		im, err := image.Open(ctx, from, image.Options{Format: c.String("format"), OtherFiles: c.Bool("other-files"), InPlace: true, Warn: s.warn})
+		im, err := image.Open(ctx, from, image.Options{Format: c.String("format"), OtherFiles: c.Bool("other-files"), InPlace: true,
+			Force: c.Bool("force") || begunFrom(layer, from), Warn: s.warn})
 		if err != nil {
 			return err
 		}
@@ -67,6 +68,12 @@ func (s *shell) importNow(c *cli.Context, from, given string, keep redundancy) e
 		}
 		return s.fillImport(ctx, c, d, layer, src, resumed)
 	})
+}
+
+// begunFrom reports whether an earlier command has accepted this source for a fill. Guests may be
+// waiting for its data, and the fill notices if it has changed. layer may be nil.
+func begunFrom(layer *state.VDI, from string) bool {
+	return layer != nil && (layer.Fill.Source == from || layer.Fill.Source == absolute(from))
 }
 
 func (s *shell) fillImport(ctx context.Context, c *cli.Context, d *staging.Disk, layer *state.VDI, src *fill.Source, resumed bool) (err error) {

@@ -5,6 +5,8 @@ import (
 	"errors"
 	"fmt"
 	"os"
+	"path/filepath"
+	"slices"
 	"syscall"
 	"time"
 
@@ -94,8 +96,9 @@ func qemuWrites(f *os.File) bool {
 	return unix.FcntlFlock(f.Fd(), unix.F_OFD_GETLK, &lock) == nil && lock.Type != unix.F_UNLCK
 }
 
-// InUse returns a warning if a file or device may change while it is read, and "" otherwise.
-// qemu-img refuses such an image by itself, but it does not read raw ones or standard input.
+// InUse returns a reason for doubt if a file or device may change while it is read, or lacks what
+// its file system has cached, and "" otherwise. qemu-img refuses the image of a running QEMU by
+// itself, but it does not read raw ones or standard input.
 func InUse(f *os.File) string {
 	const consequence = ", so the VDI may get an inconsistent disk: "
 	info, err := f.Stat()
@@ -103,13 +106,37 @@ func InUse(f *os.File) string {
 	case err != nil || sequential(info):
 	case qemuWrites(f):
 		return "a running QEMU writes the image" + consequence + "stop its guest, or use a snapshot"
-	case info.Mode().Type() == os.ModeDevice:
-		exclusive, err := os.OpenFile(f.Name(), os.O_RDONLY|os.O_EXCL, 0)
-		if err == nil {
-			exclusive.Close()
-		} else if errors.Is(err, syscall.EBUSY) {
-			return "the device is mounted or in use" + consequence + "unmount it, or use a snapshot"
-		}
+	case info.Mode().Type() == os.ModeDevice && claimed(f.Name()):
+		return "the device is mounted or in use" + consequence + "unmount it, or use a snapshot"
+	case info.Mode().IsRegular() && slices.ContainsFunc(writableLoops(f), claimed):
+		return "the image is mounted through a loop device" + consequence + "unmount it"
 	}
 	return ""
+}
+
+// claimed reports whether a file system, LVM or RAID holds a device or one of its partitions.
+func claimed(device string) bool {
+	exclusive, err := os.OpenFile(device, os.O_RDONLY|os.O_EXCL, 0)
+	if err == nil {
+		exclusive.Close()
+	}
+	return errors.Is(err, syscall.EBUSY)
+}
+
+// writableLoops returns the loop devices through which a file can be written. It compares names,
+// because the file of another loop device may be on a dead server.
+func writableLoops(f *os.File) (devices []string) {
+	path, err := os.Readlink(fmt.Sprint("/proc/self/fd/", f.Fd()))
+	if err != nil {
+		return nil
+	}
+	dirs, _ := filepath.Glob("/sys/block/loop*")
+	for _, dir := range dirs {
+		backing, _ := os.ReadFile(dir + "/loop/backing_file")
+		readOnly, _ := os.ReadFile(dir + "/ro")
+		if string(backing) == path+"\n" && string(readOnly) == "0\n" {
+			devices = append(devices, "/dev/"+filepath.Base(dir))
+		}
+	}
+	return devices
 }

@@ -131,6 +131,35 @@ func (f *bounded) qcow2() {
 	}
 }
 
+// qcow2Header returns the header of a qcow2 in the form of version 3, and zeros for another format.
+func qcow2Header(r io.ReaderAt, format string) []byte {
+	h := make([]byte, 80)
+	if format == "qcow2" {
+		r.ReadAt(h, 0) // checkComplete reports a failure
+	}
+	if be.Uint32(h[4:]) < 3 {
+		clear(h[72:])
+	}
+	return h
+}
+
+// markedCorrupt returns a reason for doubt if QEMU has marked an image as corrupt, or else "".
+func markedCorrupt(r io.ReaderAt, format string) string {
+	if be.Uint64(qcow2Header(r, format)[72:])&qcow2Corrupt == 0 {
+		return ""
+	}
+	return "QEMU has marked the image as corrupt: use a backup of it, or repair a copy with `qemu-img check -r all FILE`"
+}
+
+// internalSnapshots does the same if an image holds more than its current disk.
+func internalSnapshots(r io.ReaderAt, format string) string {
+	if be.Uint32(qcow2Header(r, format)[60:]) == 0 {
+		return ""
+	}
+	return "the image has internal snapshots, which an import leaves out: " +
+		"`qemu-img snapshot -l FILE` lists them, and `qemu-img convert -l SNAPSHOT FILE snapshot.raw` saves one"
+}
+
 // vdi has its allocated blocks one after the other.
 func (f *bounded) vdi() {
 	h := f.read(0, 0x188)

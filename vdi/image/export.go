@@ -12,6 +12,8 @@ import (
 	"strings"
 	"syscall"
 
+	"golang.org/x/sys/unix"
+
 	"github.com/sheepdog-go/sheepdog/internal/durable"
 )
 
@@ -60,7 +62,7 @@ func (s *Source) fillFile(ctx context.Context, f *os.File, format, compression s
 		if err := f.Truncate(int64(s.Size)); err != nil {
 			return &SystemError{err}
 		}
-		return s.copyData(ctx, f, report.as("exporting"))
+		return s.copyData(ctx, blank{f}, report.as("exporting"))
 	case format == Raw:
 		return Compress(ctx, f, compression, func(w io.Writer) error { return s.WriteRange(ctx, w, 0, s.Size, report.as("exporting")) })
 	case compression == "":
@@ -74,15 +76,32 @@ func (s *Source) fillFile(ctx context.Context, f *os.File, format, compression s
 	return CompressFile(ctx, f, compression, plain, func(done, size uint64) { report("compressing", done, size) })
 }
 
-// ToServer overwrites an export of an NBD server. qemu-img ignores the result of its last flush,
-// and a server may end with its first connection, so each write has to be durable by itself.
+// ToServer overwrites the beginning of an NBD server's export, and flushes it.
 func (s *Source) ToServer(ctx context.Context, uri string, report Report) error {
-	return s.convert(ctx, uri, []string{"-n", "-t", "writethrough", "-W", "-m", "16", "-O", Raw}, report)
+	c, err := dialNBD(ctx, uri)
+	if errors.Is(err, errOldProtocol) { // qemu-img ignores the result of its last flush
+		return s.convert(ctx, uri, []string{"-n", "-t", "writethrough", "-W", "-m", "16", "-O", Raw}, report)
+	}
+	if err != nil {
+		return cmp.Or(context.Cause(ctx), errors.New(err.Error())) // a missing socket is not a missing VDI
+	}
+	defer c.close()
+	defer context.AfterFunc(ctx, func() { c.conn.Close() })() // a write may be stuck in the socket
+	switch {
+	case c.flags&nbdReadOnly != 0:
+		return errors.New("the export is read-only")
+	case c.size < s.Size:
+		return fmt.Errorf("the export is smaller than the VDI: it has %d bytes, and the VDI has %d", c.size, s.Size)
+	}
+	if err := s.copyData(ctx, serverSink{c, ctx}, report.as("exporting")); err != nil || c.flags&nbdCanFlush == 0 {
+		return err
+	}
+	return c.do(ctx, &nbdRequest{command: nbdCmdFlush})
 }
 
 // ToDevice overwrites the beginning of a block device, holes included.
 func (s *Source) ToDevice(ctx context.Context, device string, report Report) error {
-	f, err := os.OpenFile(device, os.O_WRONLY|os.O_EXCL, 0) // refused while it is mounted
+	f, err := os.OpenFile(device, os.O_RDWR|os.O_EXCL, 0) // refused while it is mounted
 	if errors.Is(err, syscall.EBUSY) {
 		return fmt.Errorf("%w: it is mounted, or in use by LVM or RAID; `lsblk` shows that", err)
 	} else if err != nil {
@@ -99,7 +118,8 @@ func (s *Source) ToDevice(ctx context.Context, device string, report Report) err
 	if uint64(size) < s.Size {
 		return fmt.Errorf("the device has %d bytes, and the VDI has %d: %w", size, s.Size, syscall.ENOSPC)
 	}
-	if err := s.WriteRange(ctx, io.NewOffsetWriter(f, 0), 0, s.Size, report.as("exporting")); err != nil {
+	unix.Fadvise(int(f.Fd()), 0, 0, unix.FADV_DONTNEED) // another host may have written the device
+	if err := s.copyData(ctx, deviceSink{f, ctx}, report.as("exporting")); err != nil {
 		return err
 	}
 	return f.Sync()
@@ -112,7 +132,10 @@ func (s *Source) convert(ctx context.Context, target string, options []string, r
 		return err
 	}
 	err = Convert(ctx, report.percent("exporting", s.Size), append(options, "-f", Raw, uri, target)...)
-	return errors.Join(err, stop())
+	if err := errors.Join(err, stop()); err != nil {
+		return err
+	}
+	return s.confirmed()
 }
 
 // as reports under another name of the phase.

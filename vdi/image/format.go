@@ -125,7 +125,7 @@ func byContent(head []byte) *kind {
 // Container describes a file that begins so, such as "a qcow2 file". It returns "" for what may be
 // the bytes of a disk. readable says that an import would take the disk out of it.
 func Container(head []byte) (what string, readable bool) {
-	switch k := byContent(head); {
+	switch k := byContent(head[:min(len(head), HeadBytes)]); {
 	case k == nil:
 		return "", false
 	case k.refusal != "":
@@ -135,10 +135,16 @@ func Container(head []byte) (what string, readable bool) {
 	}
 }
 
+// namedRaw reports whether a file is named like a raw disk, or like the raw part of a vmdk.
+func namedRaw(file string) bool {
+	file = strings.ToLower(file)
+	return strings.HasSuffix(file, ".raw") || strings.HasSuffix(file, "-flat.vmdk")
+}
+
 // byName returns the kind that a file's name ends with, or nil.
 func byName(file string) *kind {
 	file = strings.ToLower(file)
-	if strings.HasSuffix(file, "-flat.vmdk") { // the raw part of a vmdk
+	if namedRaw(file) {
 		return nil
 	}
 	for i, k := range kinds {
@@ -162,10 +168,17 @@ func unwrapped(file string) string {
 const rawHint = "(or use --format raw, if these are the bytes of a disk)"
 
 // Detect says what a file is that begins so: one of Formats, a compression or "tar". It is raw only
-// if neither its content nor its name says otherwise.
+// if neither its content nor its name says otherwise. A name and a content that disagree are
+// refused.
 func Detect(head []byte, file string) (string, error) {
 	k, named := byContent(head), byName(file)
 	switch {
+	case k != nil && k.refusal == "" && namedRaw(file):
+		other := "rename it"
+		if k.isFormat() {
+			other = "use --format " + k.name
+		}
+		return "", fmt.Errorf("its name says raw, but it begins like a %s file: %s if it is one %s", k.name, other, rawHint)
 	case k != nil && k.refusal != "":
 		return "", fmt.Errorf("it is %s: %s %s", k.name, k.refusal, rawHint)
 	case k != nil:
@@ -200,6 +213,7 @@ func OutputOf(file, format string) (_, compression string, err error) {
 }
 
 const (
+	qcow2Corrupt   = 1 << 1 // incompatible feature: QEMU has found its tables damaged
 	qcow2DataFile  = 1 << 2 // incompatible feature: the data is in another file
 	vmdkDescriptor = 0x200  // where QEMU looks for the words about a parent
 	vmdkWords      = 10 << 10

@@ -9,6 +9,7 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
+	"syscall"
 	"testing"
 )
 
@@ -118,5 +119,37 @@ func TestWithoutQEMU(t *testing.T) {
 	}
 	if err := Convert(t.Context(), func(float64) {}, "from", "to"); !errors.Is(err, ErrNoQEMU) {
 		t.Error(err)
+	}
+}
+
+// The stand-in ends as qemu-img 7.2 does when the drive refuses a qcow2's tables.
+func TestFailureAtCloseCounts(t *testing.T) {
+	dir := t.TempDir()
+	script := "#!/bin/sh\necho 'qemu-img: Failed to flush the L2 table cache: No space left on device' >&2\n"
+	if err := os.WriteFile(filepath.Join(dir, "qemu-img"), []byte(script), 0o700); err != nil {
+		t.Fatal(err)
+	}
+	t.Setenv("PATH", dir)
+	if err := Convert(t.Context(), func(float64) {}); !errors.Is(err, syscall.ENOSPC) {
+		t.Errorf("the conversion returns %v", err)
+	}
+}
+
+// QEMU 9.1 and later decode the query of an address twice.
+func TestSocketAddressHasNoEscapes(t *testing.T) {
+	for _, name := range []string{"plain", "R&D", "100%", "a b"} {
+		parent := filepath.Join(t.TempDir(), name)
+		if err := os.Mkdir(parent, 0o700); err != nil {
+			t.Fatal(err)
+		}
+		t.Setenv("TMPDIR", parent)
+		dir, err := socketDir()
+		if err != nil {
+			t.Fatal(err)
+		}
+		os.Remove(dir)
+		if uri := socketURI(dir, ""); strings.Contains(uri, "%") {
+			t.Errorf("with TMPDIR=%s the address is %s", parent, uri)
+		}
 	}
 }

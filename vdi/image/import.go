@@ -60,7 +60,7 @@ func (job *Import) copy(ctx context.Context, d *staging.Disk, disk *client.Disk,
 	case job.pipe != nil:
 		err := job.pipe.fill(ctx, d, disk, report)
 		if err == nil {
-			job.image.warn(Shortfall(job.image.head, disk.Size()))
+			err = job.image.doubt(Shortfall(job.image.head, disk.Size()))
 		}
 		return err
 	}

@@ -60,7 +60,7 @@ func (mv *Mover) Fill(ctx context.Context, m *manage.Manager, r manage.CreateReq
 			like := m.Destination(v).Layout()
 			d.Code = like.Request()
 			return d.Make(ctx, from.Size(), like.Copies, func(ctx context.Context, to *client.Disk) error {
-				return VDI(ctx, from).copyData(ctx, vdi.NewStream(ctx, to), report)
+				return VDI(ctx, from).copyData(ctx, blank{vdi.NewStream(ctx, to)}, report)
 			})
 		})
 	})

@@ -7,9 +7,11 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"math/bits"
 	"net"
 	"net/url"
 	"os"
+	"slices"
 	"strings"
 	"sync"
 	"syscall"
@@ -30,14 +32,27 @@ const (
 	nbdRepAck        = 1
 	nbdRepInfo       = 3
 	nbdRepError      = 1 << 31
-	nbdCmdDisconnect = 2
+	nbdRepUnknown    = nbdRepError | 1
+	nbdInfoExport    = 0
+	nbdInfoBlockSize = 3
+	nbdBlockMinMax   = 64 << 10
 	nbdPort          = "10809"
+
+	nbdCmdRead       = 0
+	nbdCmdWrite      = 1
+	nbdCmdDisconnect = 2
+	nbdCmdFlush      = 3
+	nbdCmdZero       = 6
+
+	nbdReadOnly = 1 << 1
+	nbdCanFlush = 1 << 2
+	nbdCanZero  = 1 << 6
 )
 
 const (
-	// nbdReadMax keeps a wanted object from queueing behind much of the background's data.
-	nbdReadMax = 512 << 10
-	// nbdSilenceMax is after how long a server that owes something counts as dead.
+	// nbdDataMax keeps a wanted object from queueing behind much of the background's data.
+	nbdDataMax = 512 << 10
+	// nbdSilenceMax is after how long a server that owes data counts as dead.
 	nbdSilenceMax = time.Minute
 	// nbdGreetingMax bounds the handshake.
 	nbdGreetingMax = 30 * time.Second
@@ -49,23 +64,37 @@ const (
 var errNoAnswer = fmt.Errorf("the NBD server does not answer within %.0f s: it may still be serving another client, "+
 	"even a dead one, so restart it, and give qemu-nbd the option -e 0", nbdGreetingMax.Seconds())
 
-// nbdClient reads an NBD export over one connection, since qemu-nbd accepts only one by default.
-// When that fails, all reads do. go-nbd's client hands its connection to the kernel, so it cannot
-// do this.
+var errOldProtocol = errors.New("the NBD server speaks only an old form of the protocol")
+
+// nbdClient uses an NBD export over one connection, since qemu-nbd accepts only one by default.
+// When that fails, all requests do. go-nbd's client hands its connection to the kernel, so it
+// cannot do this.
 type nbdClient struct {
+	nbdExport
 	conn  net.Conn
-	size  uint64
 	ended chan struct{} // closed when the connection is
 
-	mu     sync.Mutex // guards what follows; held while sending
-	reads  map[uint64]*nbdRead
-	cookie uint64
-	failed error
+	mu      sync.Mutex // guards what follows; held while sending
+	pending map[uint64]*nbdRequest
+	cookie  uint64
+	changes bool // it has sent something other than reads
+	failed  error
 }
 
-type nbdRead struct {
-	data []byte
-	done chan error
+// nbdExport is what a server says of its export.
+type nbdExport struct {
+	size     uint64
+	flags    uint16
+	blockMin uint64 // requests are aligned to it
+	dataMax  int    // of one read or write; a multiple of blockMin
+}
+
+type nbdRequest struct {
+	command uint16
+	off     uint64
+	length  uint32
+	data    []byte // of a read or a write
+	done    chan error
 }
 
 // dialNBD connects, and starts the goroutine that receives.
@@ -84,8 +113,8 @@ func dialNBD(ctx context.Context, uri string) (*nbdClient, error) {
 	}
 	defer context.AfterFunc(ctx, func() { conn.Close() })()
 	conn.SetDeadline(time.Now().Add(nbdGreetingMax))
-	c := &nbdClient{conn: conn, ended: make(chan struct{}), reads: map[uint64]*nbdRead{}}
-	if c.size, err = nbdHandshake(conn, strings.TrimPrefix(u.Path, "/")); errors.Is(err, os.ErrDeadlineExceeded) {
+	c := &nbdClient{conn: conn, ended: make(chan struct{}), pending: map[uint64]*nbdRequest{}}
+	if c.nbdExport, err = nbdHandshake(conn, strings.TrimPrefix(u.Path, "/")); errors.Is(err, os.ErrDeadlineExceeded) {
 		err = errNoAnswer
 	}
 	if err != nil {
@@ -107,87 +136,149 @@ func (c *nbdClient) close() {
 	<-c.ended
 }
 
-// readAt may still write to p after an error.
+// readAt may still write to p after an error. It leaves out what lies beyond the export's end.
 func (c *nbdClient) readAt(ctx context.Context, p []byte, off uint64) error {
-	for len(p) > 0 {
-		n := min(len(p), nbdReadMax)
-		r := &nbdRead{p[:n], make(chan error, 1)}
-		err := c.send(r, off)
-		if err == nil {
-			select {
-			case err = <-r.done:
-			case <-ctx.Done():
-				err = context.Cause(ctx)
-			}
-		}
-		if err == nil {
-			err = flow.Moved(ctx, flow.Download, n)
-		}
-		if err != nil {
+	p = p[:min(uint64(len(p)), c.size-min(c.size, off))]
+	begin, blocks := c.aligned(p, off)
+	err := c.transfer(ctx, nbdCmdRead, blocks, begin)
+	if err == nil && len(blocks) != len(p) {
+		copy(p, blocks[off-begin:])
+	}
+	return err
+}
+
+// writeAt reads the blocks that p covers only in part, so no other call may write those meanwhile.
+func (c *nbdClient) writeAt(ctx context.Context, p []byte, off uint64) error {
+	begin, blocks := c.aligned(p, off)
+	if len(blocks) != len(p) {
+		if err := c.transfer(ctx, nbdCmdRead, blocks, begin); err != nil {
 			return err
 		}
-		p, off = p[n:], off+uint64(n)
+		copy(blocks[off-begin:], p)
+	}
+	return c.transfer(ctx, nbdCmdWrite, blocks, begin)
+}
+
+// aligned returns p if it consists of the server's blocks, and otherwise a buffer for those that it
+// touches.
+func (e *nbdExport) aligned(p []byte, off uint64) (begin uint64, blocks []byte) {
+	begin = off - off%e.blockMin
+	end := min((off+uint64(len(p))+e.blockMin-1)&^(e.blockMin-1), e.size)
+	if len(p) == 0 || end-begin == uint64(len(p)) {
+		return off, p
+	}
+	return begin, make([]byte, end-begin)
+}
+
+// transfer reads or writes whole blocks.
+func (c *nbdClient) transfer(ctx context.Context, command uint16, p []byte, off uint64) error {
+	for part := range slices.Chunk(p, c.dataMax) {
+		if err := c.do(ctx, &nbdRequest{command: command, off: off, length: uint32(len(part)), data: part}); err != nil {
+			return err
+		}
+		if err := flow.Moved(ctx, flow.Download, len(part)); err != nil {
+			return err
+		}
+		off += uint64(len(part))
 	}
 	return nil
 }
 
-func (c *nbdClient) send(r *nbdRead, off uint64) error {
+// do sends a request, and waits for its reply.
+func (c *nbdClient) do(ctx context.Context, r *nbdRequest) error {
+	r.done = make(chan error, 1)
+	if err := c.send(r); err != nil {
+		return err
+	}
+	select {
+	case err := <-r.done:
+		return err
+	case <-ctx.Done():
+		return context.Cause(ctx)
+	}
+}
+
+func (c *nbdClient) send(r *nbdRequest) error {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if c.failed != nil {
 		return c.failed
 	}
-	if len(c.reads) == 0 {
-		c.conn.SetDeadline(time.Now().Add(nbdSilenceMax))
-	}
 	c.cookie++
-	r.data = r.data[:min(uint64(len(r.data)), c.size-off)]
-	c.reads[c.cookie] = r
-	request := be.AppendUint32(be.AppendUint32(nil, nbdRequestMagic), 0) // no flags, NBD_CMD_READ
-	request = be.AppendUint32(be.AppendUint64(be.AppendUint64(request, c.cookie), off), uint32(len(r.data)))
-	if _, err := c.conn.Write(request); err != nil {
-		c.conn.Close() // receive fails the reads
+	c.pending[c.cookie], c.changes = r, c.changes || r.command != nbdCmdRead
+	if len(c.pending) == 1 || c.changes {
+		c.renewDeadline()
+	}
+	head := be.AppendUint32(be.AppendUint32(nil, nbdRequestMagic), uint32(r.command)) // no flags
+	request := net.Buffers{be.AppendUint32(be.AppendUint64(be.AppendUint64(head, c.cookie), r.off), r.length)}
+	if r.command == nbdCmdWrite {
+		request = append(request, r.data)
+	}
+	if _, err := request.WriteTo(c.conn); err != nil {
+		c.conn.Close() // receive fails the requests
 	}
 	return nil
 }
 
-// nbdHandshake selects an export, and returns its size.
-func nbdHandshake(conn io.ReadWriter, export string) (size uint64, err error) {
+// renewDeadline gives the server time for its next reply. A flush or a range of zeros may take any
+// time, so a client that writes has no deadline. mu is held.
+func (c *nbdClient) renewDeadline() {
+	if len(c.pending) == 0 || c.changes {
+		c.conn.SetDeadline(time.Time{})
+	} else {
+		c.conn.SetDeadline(time.Now().Add(nbdSilenceMax))
+	}
+}
+
+// nbdHandshake selects an export.
+func nbdHandshake(conn io.ReadWriter, export string) (e nbdExport, err error) {
+	e = nbdExport{blockMin: 1, dataMax: nbdDataMax}
 	var head [20]byte
 	if _, err := io.ReadFull(conn, head[:18]); err != nil {
-		return 0, fmt.Errorf("NBD handshake: %w", err)
+		return e, fmt.Errorf("NBD handshake: %w", err)
 	}
-	if be.Uint64(head[:]) != nbdMagic || be.Uint64(head[8:]) != nbdOptionMagic || be.Uint16(head[16:])&nbdFixed == 0 {
-		return 0, errors.New("the server does not speak fixed newstyle NBD")
+	if be.Uint64(head[:]) != nbdMagic {
+		return e, errors.New("the server does not speak NBD")
+	}
+	if be.Uint64(head[8:]) != nbdOptionMagic || be.Uint16(head[16:])&nbdFixed == 0 {
+		return e, errOldProtocol
 	}
 	option := be.AppendUint32(be.AppendUint64(be.AppendUint32(nil, nbdFixed), nbdOptionMagic), nbdOptGo)
-	option = append(be.AppendUint32(be.AppendUint32(option, uint32(len(export)+6)), uint32(len(export))), export...)
-	if _, err := conn.Write(append(option, 0, 0)); err != nil {
-		return 0, err
+	option = append(be.AppendUint32(be.AppendUint32(option, uint32(len(export)+8)), uint32(len(export))), export...)
+	if _, err := conn.Write(append(option, 0, 1, 0, nbdInfoBlockSize)); err != nil {
+		return e, err
 	}
 	for {
 		if _, err := io.ReadFull(conn, head[:]); err != nil {
-			return 0, fmt.Errorf("NBD handshake: %w", err)
+			return e, fmt.Errorf("NBD handshake: %w", err)
 		}
 		if be.Uint64(head[:]) != nbdAnswerMagic || be.Uint32(head[16:]) > nbdAnswerMax {
-			return 0, errors.New("the NBD server's handshake is malformed")
+			return e, errors.New("the NBD server's handshake is malformed")
 		}
 		body := make([]byte, be.Uint32(head[16:]))
 		_, err := io.ReadFull(conn, body)
 		switch kind := be.Uint32(head[12:]); {
 		case err != nil:
-			return 0, fmt.Errorf("NBD handshake: %w", err)
+			return e, fmt.Errorf("NBD handshake: %w", err)
+		case kind == nbdRepUnknown:
+			return e, errOldProtocol
 		case kind&nbdRepError != 0:
-			return 0, fmt.Errorf("the NBD server refuses the export %q: error %d, %.200q", export, kind&^nbdRepError, body)
-		case kind == nbdRepInfo && len(body) == 12 && be.Uint16(body) == 0: // NBD_INFO_EXPORT
-			size = be.Uint64(body[2:])
+			return e, fmt.Errorf("the NBD server refuses the export %q: error %d, %.200q", export, kind&^nbdRepError, body)
+		case kind == nbdRepInfo && len(body) == 12 && be.Uint16(body) == nbdInfoExport:
+			e.size, e.flags = be.Uint64(body[2:]), be.Uint16(body[10:])
+		case kind == nbdRepInfo && len(body) == 14 && be.Uint16(body) == nbdInfoBlockSize:
+			least, most := be.Uint32(body[2:]), min(be.Uint32(body[10:]), nbdDataMax)
+			if bits.OnesCount32(least) != 1 || least > min(most, nbdBlockMinMax) {
+				return e, fmt.Errorf("the NBD server states the impossible block size %d", least)
+			}
+			e.blockMin, e.dataMax = uint64(least), int(most-most%least)
 		case kind == nbdRepAck:
-			return size, nil
+			return e, nil
 		}
 	}
 }
 
-// receive completes reads until the connection fails, and then fails the others.
+// receive completes requests until the connection fails, and then fails the others.
 func (c *nbdClient) receive() {
 	defer close(c.ended)
 	in := bufio.NewReader(c.conn)
@@ -199,7 +290,7 @@ func (c *nbdClient) receive() {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.failed = fmt.Errorf("the NBD connection failed: %w", err)
-	for _, r := range c.reads {
+	for _, r := range c.pending {
 		r.done <- c.failed
 	}
 }
@@ -211,7 +302,7 @@ func (c *nbdClient) receiveOne(in io.Reader) error {
 	}
 	cookie := be.Uint64(head[8:])
 	c.mu.Lock()
-	r := c.reads[cookie]
+	r := c.pending[cookie]
 	c.mu.Unlock()
 	if be.Uint32(head[:]) != nbdReplyMagic || r == nil {
 		return errors.New("the server's reply is malformed")
@@ -219,15 +310,15 @@ func (c *nbdClient) receiveOne(in io.Reader) error {
 	var failure error
 	if code := be.Uint32(head[4:]); code != 0 {
 		failure = fmt.Errorf("the NBD server reports: %w", syscall.Errno(code))
-	} else if _, err := io.ReadFull(in, r.data); err != nil {
-		return err
+	} else if r.command == nbdCmdRead {
+		if _, err := io.ReadFull(in, r.data); err != nil {
+			return err
+		}
 	}
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	delete(c.reads, cookie)
-	if c.conn.SetDeadline(time.Now().Add(nbdSilenceMax)); len(c.reads) == 0 {
-		c.conn.SetDeadline(time.Time{})
-	}
+	delete(c.pending, cookie)
+	c.renewDeadline()
 	r.done <- failure
 	return nil
 }

@@ -15,14 +15,18 @@ func FuzzNBDHandshake(f *testing.F) {
 	good := answer(answer(greeting, nbdRepInfo, append(be.AppendUint64([]byte{0, 0}, 4096), 0, 1)), nbdRepAck, nil)
 	f.Add(good)
 	f.Add(good[:30])
+	f.Add(answer(answer(greeting, nbdRepInfo, []byte{0, nbdInfoBlockSize, 0, 0, 16, 0, 0, 0, 16, 0, 0, 1, 0, 0}), nbdRepAck, nil))
 	f.Add(answer(greeting, nbdRepError|6, []byte("no such export")))
 	f.Fuzz(func(t *testing.T, server []byte) {
-		size, err := nbdHandshake(struct {
+		e, err := nbdHandshake(struct {
 			io.Reader
 			io.Writer
 		}{bytes.NewReader(server), io.Discard}, "disk")
-		if bytes.Equal(server, good) && (err != nil || size != 4096) || err == nil && len(server) < len(greeting)+20 {
-			t.Errorf("size %d, %v", size, err)
+		if bytes.Equal(server, good) && (err != nil || e.size != 4096) || err == nil && len(server) < len(greeting)+20 {
+			t.Errorf("%+v, %v", e, err)
+		}
+		if err == nil && (e.dataMax == 0 || uint64(e.dataMax)%e.blockMin != 0) {
+			t.Errorf("no request fits %+v", e)
 		}
 	})
 }

@@ -66,7 +66,7 @@ func (im *Image) openDisk(ctx context.Context) (fill.Disk, error) {
 	if !Remote(im.path) {
 		var err error
 		quiet := im.o
-		quiet.Warn = nil
+		quiet.Force, quiet.Warn = true, nil // it was accepted, and a change since then is noticed
 		if again, err = Open(ctx, im.path, quiet); err != nil {
 			return fill.Disk{}, err
 		}

@@ -28,12 +28,13 @@ const (
 
 // Options say how an image is read.
 type Options struct {
-	Format     string            // one of Formats; "": it is detected. Raw is not unpacked.
+	Format     string            // one of Formats; "": it is detected
 	OtherFiles bool              // it may name other files, such as a backing file
 	InPlace    bool              // refuse what would be unpacked, with ErrSequential
 	Report     func(done uint64) // is told how many bytes were unpacked to a temporary file
 	Alive      func()            // is called each second in which qemu-img works on a copy
-	Warn       func(text string) // is told why the disk may be wrong, where that cannot be known
+	Force      bool              // accept an image whose disk may be wrong
+	Warn       func(text string) // is told what Force has accepted
 }
 
 // Image is an opened image. Its disk is read from File or Stream if one is set, or else by CopyTo.
@@ -88,11 +89,19 @@ func open(ctx context.Context, name string, o Options) (*Image, error) {
 	})
 }
 
-// warn passes on a warning, unless it is "".
-func (im *Image) warn(text string) {
-	if im.o.Warn != nil && text != "" {
-		im.o.Warn(text)
+// doubt refuses the image for the reasons why its disk may be wrong, unless it is forced. Reasons
+// that are "" do not count.
+func (im *Image) doubt(reasons ...string) error {
+	reasons = slices.DeleteFunc(reasons, func(text string) bool { return text == "" })
+	if len(reasons) > 0 && !im.o.Force {
+		return fmt.Errorf("%s; or use -f to import it as it is", strings.Join(reasons, "; "))
 	}
+	for _, text := range reasons {
+		if im.o.Warn != nil {
+			im.o.Warn(text)
+		}
+	}
+	return nil
 }
 
 // Read opens an image that can be read only once.
@@ -102,7 +111,9 @@ func Read(ctx context.Context, in io.Reader, o Options) (*Image, error) {
 			if err := im.watch(f); err != nil {
 				return err
 			}
-			im.warn(InUse(f))
+			if err := im.doubt(InUse(f)); err != nil {
+				return err
+			}
 		}
 		return im.unpack(ctx, pipeFrom(ctx, in, math.MaxInt64), "", 0)
 	})
@@ -138,12 +149,18 @@ func (im *Image) CopyTo(ctx context.Context, uri string, report func(percent flo
 	return convert(ctx, report, im.passed, slices.Concat(options, input(im.format, im.path), []string{uri})...)
 }
 
-// detect is Detect unless the format is given. A wrapping is removed in any case, but from raw.
+// detect is Detect unless the format is given. A wrapping is then still removed. A raw disk can
+// look like anything, so it loses only a compression that the file's name states too.
 func (im *Image) detect(head []byte, name string) (string, error) {
-	if k := byContent(head); im.o.Format == Raw || im.o.Format != "" && (k == nil || k.isFormat() || k.refusal != "") {
-		return im.o.Format, nil
+	if im.o.Format == "" {
+		return Detect(head, name)
 	}
-	return Detect(head, name)
+	k := byContent(head)
+	wrapped := k != nil && !k.isFormat() && k.refusal == ""
+	if wrapped && (im.o.Format != Raw || k == byName(name) && decoders[k.name] != nil) {
+		return k.name, nil
+	}
+	return im.o.Format, nil
 }
 
 func sequential(info os.FileInfo) bool { return info.Mode()&(os.ModeNamedPipe|os.ModeCharDevice) != 0 }
@@ -158,9 +175,10 @@ func (im *Image) openFile(ctx context.Context, f *os.File) error {
 	}
 	head := make([]byte, HeadBytes)
 	n, err := f.ReadAt(head, 0)
-	if errors.Is(err, syscall.EIO) && im.o.Format != Raw {
-		return fmt.Errorf("%w, so its format is not known %s", err, rawHint)
-	} else if err != nil && !errors.Is(err, io.EOF) && !errors.Is(err, syscall.EIO) {
+	if errors.Is(err, syscall.EIO) {
+		err = im.unexamined(err)
+	}
+	if err != nil && !errors.Is(err, io.EOF) {
 		return err
 	}
 	if im.format, err = im.detect(head[:n], f.Name()); err != nil {
@@ -199,20 +217,21 @@ func (im *Image) examine(ctx context.Context, f *os.File) error {
 	if err != nil {
 		return err
 	}
-	if im.format == Raw && im.o.Format == "" && fixedVHD(f, size) {
+	if im.format == Raw && im.o.Format == "" && !namedRaw(f.Name()) && fixedVHD(f, size) {
 		im.format = "vhd"
 	}
 	if im.format == Raw {
 		im.File, im.Size = f, uint64(size)
-		im.warn(InUse(f))
-		im.warn(Shortfall(headOf(f), im.Size))
-		return nil
+		return im.doubt(InUse(f), Shortfall(headOf(f), im.Size))
 	}
 	names, err := NamesFiles(f, im.format)
 	if err != nil {
 		return err
 	}
 	if err := checkComplete(f, size, im.format); err != nil {
+		return err
+	}
+	if err := im.doubt(markedCorrupt(f, im.format), internalSnapshots(f, im.format)); err != nil {
 		return err
 	}
 	if names && !im.o.OtherFiles {
@@ -256,7 +275,7 @@ func (im *Image) unpack(ctx context.Context, in io.Reader, name string, layers i
 		return err
 	}
 	switch {
-	case im.format == Raw && im.o.Format == "":
+	case im.format == Raw && im.o.Format == "" && !namedRaw(name):
 		im.Stream = &footerless{in: r}
 		return nil
 	case im.format == Raw:
@@ -288,12 +307,12 @@ func (im *Image) spool(ctx context.Context, in io.Reader) error {
 	if err := os.Remove(f.Name()); err != nil {
 		return err
 	}
-	zeros, size := make([]byte, chunkBytes), int64(0)
+	size := int64(0)
 	err = eachChunk(ctx, in, func(chunk []byte, off int64) error {
 		if size = off + int64(len(chunk)); im.o.Report != nil {
 			im.o.Report(uint64(size))
 		}
-		if bytes.Equal(chunk, zeros[:len(chunk)]) {
+		if bytes.Equal(chunk, zeroChunk[:len(chunk)]) {
 			return nil
 		}
 		if _, err := f.WriteAt(chunk, off); err != nil {

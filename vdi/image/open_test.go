@@ -156,14 +156,16 @@ func FuzzCheckComplete(f *testing.F) {
 	copy(mbr[510:], "\x55\xaaEFI PART")
 	mbr[450] = 0xee
 	for _, seed := range [][]byte{nil, qcow2, vmdk, vmfs, seSparse, mbr, []byte("vhdxfile"), []byte("nbd:unix:/a:exportname=b"),
-		[]byte(vhdCookie), []byte("RW 8 FLAT a\n"), []byte(manifest("a.vmdk"))} {
+		[]byte(vhdCookie), []byte("RW 8 FLAT a\n"), []byte("SHA1(a.vmdk)= 00\n"), []byte(manifest("a.vmdk"))} {
 		f.Add(seed)
 	}
 	f.Fuzz(func(t *testing.T, b []byte) {
 		Detect(b, "")
 		manifestDisks(b)
 		damagedMember(b)
-		partitionsEnd(b)
+		neededSize(b)
+		parseChecksums(b, "")
+		markedCorrupt(bytes.NewReader(b), "qcow2")
 		if uri := URIOf(string(b)); uri != "" && !Remote(uri) {
 			t.Errorf("%q is no NBD address", uri)
 		}

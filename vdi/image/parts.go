@@ -55,8 +55,7 @@ func (im *Image) openParts(ctx context.Context, top *os.File) error {
 func (im *Image) checkPart(role, name string, check func(f *os.File, size int64) error) error {
 	f, err := os.Open(name)
 	if err != nil { // qemu-img has opened it, so it is an address
-		im.warn(fmt.Sprintf("the image's %s %s is not a file, so it is not checked for a missing end", role, name))
-		return nil
+		return im.doubt(fmt.Sprintf("the image's %s %s is not a file, so it cannot be checked for a missing end: make sure that it is complete", role, name))
 	}
 	im.files, im.parts = append(im.files, f), append(im.parts, f)
 	size, err := f.Seek(0, io.SeekEnd)
@@ -75,20 +74,24 @@ func (im *Image) checkBase(f *os.File, size int64, l, above layer) error {
 	if format == driver("vhd") {
 		format = "vhd"
 	}
+	doubt := markedCorrupt(f, format)
 	switch {
 	case format == Raw:
 		// It may well be smaller than the disk above it, unless its own partitions say otherwise.
-		if end := partitionsEnd(headOf(f)); cmp.Or(end, above.Size) > l.Size {
-			im.warn(fmt.Sprintf("the backing file %s has only %d of %d bytes: it is cut off, unless the disk was enlarged above it", l.Filename, size, cmp.Or(end, above.Size)))
+		if end := neededSize(headOf(f)); cmp.Or(end, above.Size) > l.Size {
+			doubt = fmt.Sprintf("the backing file has only %d of %d bytes, so it is cut off, unless the disk was enlarged above it: copy it again", size, cmp.Or(end, above.Size))
 		}
 	case !slices.Contains(Formats, format):
-		im.warn(fmt.Sprintf("the backing file %s has the format %s, so it is not checked for a missing end", l.Filename, format))
+		doubt = fmt.Sprintf("the backing file has the format %s, so it cannot be checked for a missing end: make sure that it is complete", format)
 	case format == "vmdk" && above.Format == "vmdk" && above.Specific.Data.ParentCID != l.Specific.Data.CID:
 		return errors.New("it is not the parent that the snapshot was taken of, or it was written since: copy the original parent")
 	}
 	err := checkComplete(f, size, format)
 	if err == nil && format == "vmdk" {
 		err = checkSize(f, size, format, l.Size)
+	}
+	if err == nil {
+		err = im.doubt(doubt)
 	}
 	if err != nil {
 		return err
@@ -128,8 +131,8 @@ func (im *Image) checkOwnParts(file *os.File, l layer) error {
 			return err
 		}
 	}
-	if !bytes.Contains(descriptor, []byte("#DDB")) && !bytes.Contains(descriptor, []byte("ddb.")) {
-		im.warn(fmt.Sprintf("the descriptor %s lacks the section that usually follows its extents: if it is cut off, so is the disk", l.Filename))
+	if f.err == nil && !bytes.Contains(descriptor, []byte("#DDB")) && !bytes.Contains(descriptor, []byte("ddb.")) {
+		return im.doubt(fmt.Sprintf("the descriptor %s lacks the section that usually follows its extents, so it may be cut off: copy it again", l.Filename))
 	}
 	return f.err
 }

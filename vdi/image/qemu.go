@@ -96,7 +96,7 @@ func run(ctx context.Context, out io.Writer, open []*os.File, args ...string) er
 	switch {
 	case errors.Is(err, exec.ErrNotFound):
 		return ErrNoQEMU
-	case err == nil:
+	case err == nil && !failedAtClose.Match(said.Bytes()):
 		return nil
 	case ctx.Err() != nil:
 		return context.Cause(ctx)
@@ -106,6 +106,10 @@ func run(ctx context.Context, out io.Writer, open []*os.File, args ...string) er
 	}
 	return fmt.Errorf("qemu-img: %w", err)
 }
+
+// failedAtClose matches what qemu-img prints if it cannot write an image's tables at its end. Its
+// exit status is 0 then, whatever the cache mode.
+var failedAtClose = regexp.MustCompile(`(?m)^qemu-img: Failed to `)
 
 // laterFailures matches the errors of the requests that ran beside the first one that failed.
 var laterFailures = regexp.MustCompile(`(qemu-img: error while .*)(\nqemu-img: error while .*)+`)

@@ -1,6 +1,7 @@
 package image
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -48,25 +49,24 @@ func (im *Image) openExport(caller context.Context) (err error) {
 		return err
 	}
 	c, err := dialNBD(ctx, im.path)
-	if err != nil && wait.Sleep(ctx, nbdPartingMax) == nil { // a server for one client may not have seen the first leave
-		c, err = dialNBD(ctx, im.path)
+	if err != nil && !errors.Is(err, errOldProtocol) && wait.Sleep(ctx, nbdPartingMax) == nil {
+		c, err = dialNBD(ctx, im.path) // a server for one client may not have seen the first leave
 	}
 	if err != nil {
 		if _, err := Size(ctx, Raw, im.path); err != nil && ctx.Err() == nil {
 			return errServerEnded
 		}
-		return context.Cause(ctx) // qemu-img knows older protocols too
+		return cmp.Or(context.Cause(ctx), im.unexamined(err)) // qemu-img knows older protocols too
 	}
 	defer c.close()
 	head, tail := make([]byte, tableHeadBytes), make([]byte, sector)
-	var k *kind
-	if c.readAt(ctx, head, 0) == nil { // an unreadable sector shows later
-		k = byContent(head[:HeadBytes])
-		im.warn(Shortfall(head, im.Size))
+	if err := c.readAt(ctx, head, 0); err != nil {
+		return cmp.Or(context.Cause(caller), im.unexamined(err))
 	}
-	if im.o.Format == Raw { // the sector was read only for the warning, and a failing drive is slow
-		return context.Cause(caller)
+	if err := im.doubt(Shortfall(head, im.Size)); err != nil || im.o.Format == Raw {
+		return err
 	}
+	k := byContent(head[:HeadBytes])
 	if k == nil && c.size >= sector && c.readAt(ctx, tail, c.size-sector) == nil && footerOf(tail, c.size-sector) {
 		k = byName(".vhd")
 	}
@@ -80,4 +80,12 @@ func (im *Image) openExport(caller context.Context) (err error) {
 		return fmt.Errorf("the export is %s: %s %s", k.name, k.refusal, rawHint)
 	}
 	return fmt.Errorf("the export is a %s file, not a disk: import that file %s", k.name, rawHint)
+}
+
+// unexamined refuses a source whose beginning cannot be read, unless it is known to be raw.
+func (im *Image) unexamined(why error) error {
+	if im.o.Format == Raw {
+		return nil
+	}
+	return fmt.Errorf("%w, so its format is not known %s", why, rawHint)
 }

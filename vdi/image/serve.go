@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
+	"regexp"
 	"time"
 
 	"github.com/sheepdog-go/sheepdog/nbd"
@@ -14,11 +15,14 @@ import (
 // stopTimeout bounds how long a server's last client may take to leave.
 const stopTimeout = 15 * time.Second
 
+var plainPath = regexp.MustCompile(`^[\w/.-]+$`)
+
 // socketDir makes a private directory for a unix socket.
 func socketDir() (string, error) {
 	const parentBytesMax = 80 // a socket's path has at most 107
 	parent := os.TempDir()
-	if len(parent) > parentBytesMax {
+	// Some versions of QEMU decode an address twice, so the path must not need escapes.
+	if len(parent) > parentBytesMax || !plainPath.MatchString(parent) {
 		parent = "/tmp"
 	}
 	dir, err := os.MkdirTemp(parent, "sheep-")

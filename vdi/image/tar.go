@@ -23,6 +23,9 @@ type contents struct {
 	disk   string   // the file that was unpacked
 	others []string // all other entries except directories
 	bytes  uint64   // of the others, capped at more than companionBytesMax
+
+	checksums []checksum // from .mf files
+	digests   digests    // of the disk
 }
 
 // untar takes the only disk image out of a tar archive, such as an OVA. The archive can be read
@@ -45,6 +48,10 @@ func (im *Image) untar(ctx context.Context, in io.Reader, layers int) error {
 		case strings.HasPrefix(path.Base(name), "._"): // macOS puts a file's metadata there
 		case regular && strings.EqualFold(path.Ext(name), ".ovf"):
 			err = c.addManifest(name, layer)
+		case regular && strings.EqualFold(path.Ext(name), ".mf"):
+			var text []byte
+			text, err = io.ReadAll(io.LimitReader(layer, companionBytesMax))
+			c.checksums = append(c.checksums, parseChecksums(text, path.Dir(name))...)
 		case !regular || !c.mayBeDisk(name):
 			c.others = append(c.others, name)
 			c.bytes += uint64(min(h.Size, companionBytesMax+1))
@@ -52,10 +59,10 @@ func (im *Image) untar(ctx context.Context, in io.Reader, layers int) error {
 			err = severalDisks(c.disk, name)
 		default:
 			c.disk = name
-			if err = im.unpack(ctx, layer, name, layers); err == nil && im.Stream != nil {
-				err = im.spool(ctx, im.Stream) // the rest of the archive is still to be checked
+			if len(c.listed)+len(c.checksums) > 0 { // it is an OVA
+				c.digests = newDigests(c.checksums)
 			}
-			if err != nil {
+			if err = im.unpackMember(ctx, c.digests.of(layer), name, layers); err != nil {
 				err = fmt.Errorf("%q in it: %w", name, err)
 			}
 		}
@@ -66,7 +73,23 @@ func (im *Image) untar(ctx context.Context, in io.Reader, layers int) error {
 	if _, err := io.Copy(io.Discard, in); err != nil { // a compression has its checksum at the end
 		return err
 	}
-	return c.doubt()
+	if err := c.doubt(); err != nil || !c.digests.contradict(c.checksums, c.disk) {
+		return err
+	}
+	return im.doubt(fmt.Sprintf("its disk %q does not have the checksum that its .mf file states: download or copy it again", c.disk))
+}
+
+// unpackMember reads all of an archive's disk into a temporary file, because the rest of the
+// archive is still to be checked.
+func (im *Image) unpackMember(ctx context.Context, in io.Reader, name string, layers int) error {
+	err := im.unpack(ctx, in, name, layers)
+	if err == nil && im.Stream != nil {
+		err = im.spool(ctx, im.Stream)
+	}
+	if err == nil {
+		_, err = io.Copy(io.Discard, in)
+	}
+	return err
 }
 
 func severalDisks(a, b string) error {

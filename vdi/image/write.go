@@ -81,6 +81,23 @@ func Interruptible(ctx context.Context, in io.Reader, limit uint64) io.Reader {
 	return pipeFrom(ctx, in, int64(min(limit, math.MaxInt64)))
 }
 
+// Peek returns the beginning of a disk for Container and Shortfall, and a reader of all its bytes.
+// in comes from Interruptible.
+func Peek(in io.Reader) (head []byte, all io.Reader, err error) {
+	head = make([]byte, tableHeadBytes)
+	n, err := io.ReadFull(in, head)
+	if err != nil && err != io.EOF && err != io.ErrUnexpectedEOF {
+		return nil, nil, err
+	}
+	if f, ok := in.(*os.File); ok { // Write skips the holes of a file
+		if info, err := f.Stat(); err == nil && !sequential(info) {
+			_, err := f.Seek(int64(-n), io.SeekCurrent)
+			return head[:n], f, err
+		}
+	}
+	return head[:n], io.MultiReader(bytes.NewReader(head[:n]), in), nil
+}
+
 func pipeFrom(ctx context.Context, in io.Reader, limit int64) io.Reader {
 	r, w := io.Pipe()
 	context.AfterFunc(ctx, func() { w.CloseWithError(context.Cause(ctx)) })
@@ -135,13 +152,11 @@ func put(to Sink, chunk []byte, off uint64) error {
 	return nil
 }
 
-var zeroBlock [client.BlockSize]byte
-
 // alike is how much of a chunk, from its beginning, is blocks of zeros, or blocks that are not.
 func alike(chunk []byte, off uint64) (n int, zeros bool) {
 	for n < len(chunk) {
 		size := min(len(chunk)-n, client.BlockSize-int((off+uint64(n))%client.BlockSize))
-		is := bytes.Equal(chunk[n:n+size], zeroBlock[:size])
+		is := bytes.Equal(chunk[n:n+size], zeroChunk[:size])
 		if n > 0 && is != zeros {
 			break
 		}

@@ -29,6 +29,18 @@ def disk(file: str, table: str) -> None:
         patch(file, SECTOR, struct.pack("<8s16xQQ", b"EFI PART", 1, sectors - 1))
 
 
+def large_gpt(file: str) -> None:
+    """3 MiB with the GPT header of a disk that has sectors of 4 KiB, and a size of 4 MiB."""
+    disk(file, "gpt")
+    patch(file, SECTOR, bytes(SECTOR))
+    patch(file, 4096, struct.pack("<8s16xQQ", b"EFI PART", 1, 1023))
+
+
+def corrupt(file: str) -> None:
+    """Marks a qcow2 as QEMU does when it finds its tables damaged."""
+    patch(file, 79, b"\x02")
+
+
 def vhdx_item(file: str, guid: str) -> int:
     data = Path(file).read_bytes()
     table = data.index(b"metadata")

@@ -36,7 +36,9 @@ sub receive_size($fh) {
 
 sub receive_data($scfg, $fh, $size, @vdi) {
     my $options = { input => '<&' . fileno($fh), timeout => 0 };
-    return if eval { sheep($scfg, 'vdi write', @vdi, 0, $size, $options); 1 };
+
+    # The stream is raw, even if its guest has made it look like the file of an image.
+    return if eval { sheep($scfg, 'vdi write', '-f', @vdi, 0, $size, $options); 1 };
 
     # A directory storage announces the size of a file in whole sectors, but sends only its bytes.
     die $@ if $@ !~ /stdin ended after (\d+) of/ || $size - $1 >= 512;
