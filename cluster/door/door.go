@@ -6,6 +6,7 @@
 package door
 
 import (
+	"errors"
 	"fmt"
 	"io/fs"
 	"log/slog"
@@ -15,6 +16,7 @@ import (
 	"slices"
 	"strconv"
 	"sync"
+	"syscall"
 	"time"
 
 	"github.com/sheepdog-go/sheepdog/cluster/trust"
@@ -132,17 +134,23 @@ func (l listener) Accept() (net.Conn, error) {
 	}
 }
 
-// AdmitDialed is Admit for a connection that this program has made. The kernel names the user at
-// the other end only once that user has accepted the connection, so it waits for that until end.
-func (d *Door) AdmitDialed(nc net.Conn, end time.Time) error {
-	for pause := 100 * time.Microsecond; d.Shut(); pause = min(2*pause, 50*time.Millisecond) {
-		if _, accepted := trust.Owner(nc.RemoteAddr(), nc.LocalAddr()); accepted {
-			return d.Admit(nc.RemoteAddr(), nc.LocalAddr())
-		}
-		if time.Now().After(end) {
-			return fmt.Errorf("%s has not accepted the connection: %w", nc.RemoteAddr(), os.ErrDeadlineExceeded)
-		}
-		time.Sleep(pause)
+// ErrStranger says that a program which the door would refuse listens at a peer's address.
+var ErrStranger = errors.New("a program of another user or of a container listens there")
+
+// AdmitDialed is Admit for a connection that this program has made. It closes one that it refuses.
+// While a peer is down, every local user can listen on its port.
+func (d *Door) AdmitDialed(nc net.Conn) error {
+	if !d.Shut() {
+		return nil
 	}
-	return nil
+	uid, privileged, found := trust.Listener(nc)
+	if privileged || found && !isOwn(uid) && slices.Contains(d.Users, uid) {
+		return nil
+	}
+	nc.Close()
+	why := ErrStranger
+	if !found { // it has just ended
+		why = syscall.ECONNREFUSED
+	}
+	return &net.OpError{Op: "dial", Net: "tcp", Addr: nc.RemoteAddr(), Err: why}
 }

@@ -91,13 +91,11 @@ func (t *limitedTransport) PacketCh() <-chan *memberlist.Packet {
 
 // DialAddressTimeout implements memberlist.NodeAwareTransport, by which memberlist dials.
 func (t *limitedTransport) DialAddressTimeout(to memberlist.Address, timeout time.Duration) (net.Conn, error) {
-	end := time.Now().Add(timeout)
 	nc, err := t.NetTransport.DialAddressTimeout(to, timeout)
 	if err != nil {
 		return nil, err
 	}
-	if err := t.door.AdmitDialed(nc, end); err != nil {
-		nc.Close()
+	if err := t.door.AdmitDialed(nc); err != nil {
 		return nil, err
 	}
 	return nc, nil

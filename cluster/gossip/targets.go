@@ -6,6 +6,8 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+
+	"github.com/sheepdog-go/sheepdog/cluster/door"
 	"time"
 )
 
@@ -62,10 +64,10 @@ func (g *Gossip) explain(at netip.AddrPort, err error) string {
 		return port + " is the admin port, and --join takes the gossip port (" + gossip + " here)"
 	case strings.Contains(text, "connection refused"):
 		return "no node listens on port " + port + " there"
+	case strings.Contains(text, door.ErrStranger.Error()):
+		return door.ErrStranger.Error() + ": nodes of different users need --allow-user"
 	case strings.Contains(text, "dial tcp"):
 		return "the host is down, or a firewall blocks port " + port
-	case strings.Contains(text, "access denied"):
-		return "the program there belongs to another user: nodes of different users need --allow-user"
 	case g.keys.GetPrimaryKey() != nil:
 		return "this node is secure, and shares no key with the node there: a new node needs a join token"
 	case strings.Contains(text, "encrypt"):

@@ -43,7 +43,7 @@ type Config struct {
 	Secure     bool     // a blank node founds or joins a secure cluster, and no other
 	Replace    bool     // if the first directory has no usable identity, take over the drives in Dirs
 
-	// Insecure admits everybody to an open cluster. A new node needs it, or Secure, beyond loopback.
+	// Insecure admits everybody to an open cluster. A new node on a network needs it, or Secure.
 	Insecure bool
 	// Users are admitted on loopback, besides root and this process's user.
 	Users door.Users

@@ -69,6 +69,23 @@ func (g doorGate) Admit(nc net.Conn, preface string) bool {
 	return g.Gate.Admit(nc, preface)
 }
 
+// doorNetwork sends nothing to a stranger who listens at the address of a node that is down.
+type doorNetwork struct {
+	wire.Network
+	*membership
+}
+
+func (d doorNetwork) Dial(addr string, timeout time.Duration) (net.Conn, error) {
+	nc, err := d.Network.Dial(addr, timeout)
+	if err != nil {
+		return nil, err
+	}
+	if err := d.door.AdmitDialed(nc); err != nil {
+		return nil, err
+	}
+	return nc, nil
+}
+
 // stranger answers the frames of a caller that the door has refused.
 type stranger struct {
 	*control

@@ -24,9 +24,9 @@ const self process = "/proc/self"
 
 func processOf(pid int) process { return process("/proc/" + strconv.Itoa(pid)) }
 
-// onHost says whether a process could reach this one's files, given the right user. The kernel
+// OnHost says whether a process could reach this one's files, given the right user. The kernel
 // reports the id 0 for a process outside this one's PID namespace.
-func onHost(pid int) bool {
+func OnHost(pid int) bool {
 	if pid == 0 {
 		return false
 	}
@@ -105,7 +105,7 @@ const rootCgroup = 1
 // because a container has its own: it must contain a process of that user on the host.
 func (s socket) onHost() bool {
 	if pid := procfs.Holder(strconv.FormatUint(uint64(s.inode), 10), 0); pid != 0 {
-		return onHost(pid)
+		return OnHost(pid)
 	}
 	cgroups := cgroupMount()
 	if s.cgroup <= rootCgroup || cgroups == "" || othersHidden() {
@@ -113,7 +113,7 @@ func (s socket) onHost() bool {
 	}
 	return slices.ContainsFunc(procfs.Processes(), func(pid int) bool {
 		p := processOf(pid)
-		return p.inCgroup(cgroups, s.cgroup) && slices.Contains(p.status("Uid"), strconv.Itoa(s.uid)) && onHost(pid)
+		return p.inCgroup(cgroups, s.cgroup) && slices.Contains(p.status("Uid"), strconv.Itoa(s.uid)) && OnHost(pid)
 	})
 }
 

@@ -29,7 +29,7 @@ func claimedByRoot(pub crypto.PublicKey) bool {
 		return false
 	}
 	cred, err := unix.GetsockoptUcred(fd, unix.SOL_SOCKET, unix.SO_PEERCRED)
-	return err == nil && rootOrUs(int(cred.Uid)) && onHost(int(cred.Pid))
+	return err == nil && rootOrUs(int(cred.Uid)) && OnHost(int(cred.Pid))
 }
 
 // asksAsRoot says whether the other end of an exchange may have root's certificate. The claim rules

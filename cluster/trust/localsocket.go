@@ -115,6 +115,6 @@ func listenerTrusted(socket *net.UnixConn) (trusted bool) {
 	raw, err := socket.SyscallConn()
 	return err == nil && raw.Control(func(fd uintptr) {
 		cred, err := unix.GetsockoptUcred(int(fd), unix.SOL_SOCKET, unix.SO_PEERCRED)
-		trusted = err == nil && cred.Uid != overflowUID && rootOrUs(int(cred.Uid)) && (cred.Pid == 0 || onHost(int(cred.Pid)))
+		trusted = err == nil && cred.Uid != overflowUID && rootOrUs(int(cred.Uid)) && (cred.Pid == 0 || OnHost(int(cred.Pid)))
 	}) == nil && trusted
 }

@@ -51,6 +51,18 @@ func (n *OwnNode) check(nc net.Conn) error {
 	return &net.OpError{Op: "dial", Net: "tcp", Addr: there, Err: &strangerError{who, n.Port}}
 }
 
+// Listener returns the user who listens at the other end of a connection that this process has made
+// to its own machine, and whether that is root or this process's user outside a container.
+func Listener(nc net.Conn) (uid int, privileged, found bool) {
+	there, ok1 := nc.RemoteAddr().(*net.TCPAddr)
+	here, ok2 := nc.LocalAddr().(*net.TCPAddr)
+	if !ok1 || !ok2 {
+		return 0, false, false
+	}
+	s, found := serverSocket(there.AddrPort(), here.AddrPort())
+	return s.uid, found && rootOrUs(s.uid) && s.onHost(), found
+}
+
 // serverSocket finds the accepted end of a connection, or else the listener that will accept it.
 func serverSocket(server, client netip.AddrPort) (socket, bool) {
 	if s, ok := findSocket(server, client); ok && s.inode != 0 {
