@@ -63,6 +63,10 @@ func (g *gateway) openLinked(o direct.Offer, ending func() bool, requests reques
 	if o.Target == "" || o.Client == "" {
 		return nil, errors.New("the offer names no VDI or no client")
 	}
+	admitsAll := g.node.Gate().Security() < state.RequireTLS && !g.node.Door().Shut()
+	if o.Unseen && o.User == "" && !admitsAll {
+		return nil, errors.New("the node runs in a container, and cannot tell root from other containers: give sheep-nbd a token")
+	}
 	cfg := g.clientConfig()
 	cfg.ID, cfg.Owner, cfg.Ticket, cfg.Propose = o.Client, o.Owner, o.Ticket, x.propose
 	var err error

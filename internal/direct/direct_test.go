@@ -301,7 +301,7 @@ func FuzzOffer(f *testing.F) {
 		theirs.Write(packet[:min(len(packet), noteMax)])
 		theirs.Close()
 		s := &Server{open: func(Offer, func() bool) (Export, error) { return nil, nil }}
-		if offer, _, err := s.welcome(&wire{ours, make([]byte, noteMax)}, nil); err == nil && (offer.Version < 1 || offer.Version > version) {
+		if offer, _, err := s.welcome(&wire{UnixConn: ours, buffer: make([]byte, noteMax)}, nil); err == nil && (offer.Version < 1 || offer.Version > version) {
 			t.Errorf("accepted %+v", offer)
 		}
 	})

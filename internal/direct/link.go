@@ -18,6 +18,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"github.com/sheepdog-go/sheepdog/cluster/trust"
 	"github.com/sheepdog-go/sheepdog/internal/claim"
 )
 
@@ -28,6 +29,10 @@ const version = 2
 
 // Offer says what sheep-nbd serves, and as whom.
 type Offer struct {
+	// Unseen is set by the node. The offer comes from outside the node's own container, so it may
+	// be from any other container.
+	Unseen bool `json:"-"`
+
 	Version int `json:"version"`
 
 	Client string `json:"client"`         // the ID for the link's sessions; unique
@@ -79,10 +84,11 @@ func address(node string) *net.UnixAddr {
 type wire struct {
 	*net.UnixConn
 	buffer []byte
+	unseen bool // the peer is outside this process's PID namespace
 }
 
-// newWire refuses a peer that is neither root nor this process's user. Anybody can use an abstract
-// address, and each end relies on the other.
+// newWire refuses a peer that is neither root nor this process's user, or that is seen to be in a
+// container. Anybody can use an abstract address, and each end relies on the other.
 func newWire(c *net.UnixConn) (*wire, error) {
 	var peer *unix.Ucred
 	err := control(c, func(fd int) (err error) {
@@ -92,11 +98,14 @@ func newWire(c *net.UnixConn) (*wire, error) {
 	if err == nil {
 		err = checkUser(int(peer.Uid), os.Geteuid())
 	}
+	if err == nil && peer.Pid != 0 && !trust.OnHost(int(peer.Pid)) {
+		err = fmt.Errorf("the other process, %d, runs in a container", peer.Pid)
+	}
 	if err != nil {
 		c.Close()
 		return nil, err
 	}
-	return &wire{c, make([]byte, noteMax)}, nil
+	return &wire{c, make([]byte, noteMax), peer.Pid == 0}, nil
 }
 
 func checkUser(peer, own int) error {

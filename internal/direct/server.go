@@ -123,6 +123,7 @@ func (s *Server) welcome(w *wire, ending func() bool) (*Offer, Export, error) {
 		return nil, nil, fmt.Errorf("this node knows --direct only up to version %d: upgrade it", version)
 	}
 	w.SetReadDeadline(time.Time{})
+	n.Offer.Unseen = w.unseen
 	export, err := s.open(*n.Offer, ending)
 	return n.Offer, export, err
 }
