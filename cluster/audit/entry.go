@@ -40,7 +40,7 @@ type Entry struct {
 	User   string    `json:"user"`
 	Token  string    `json:"token,omitempty"` // its id
 	From   string    `json:"from"`
-	Via    string    `json:"via"` // http, wire, nbd or sheepdog
+	Via    string    `json:"via"` // http, wire, nbd, nvme or sheepdog
 	Action string    `json:"action"`
 	VDIs   []string  `json:"vdis,omitempty"` // NAME or NAME:SNAPSHOT
 	Detail string    `json:"detail,omitempty"`

@@ -32,7 +32,10 @@ func (g *gateway) admitNBD(nc net.Conn, p nbd.Peer) error {
 func (g *gateway) admitNVMe(nc net.Conn, subsystem, host string) error {
 	var user connlimit.User
 	m := g.node.Map()
-	if x, _ := m.GrantOf(subsystem, host); x != nil {
+	if x, grant := m.GrantOf(subsystem, host); x != nil {
+		if err := g.admitExempt(nc, grant); err != nil {
+			return err
+		}
 		if t := m.Tenant(state.TenantOf(m.VDI(x.Vid).Name)); t != nil {
 			user = connlimit.Tenant(t.Name)
 		}

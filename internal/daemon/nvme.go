@@ -7,6 +7,7 @@ import (
 	"net"
 	"net/netip"
 
+	"github.com/sheepdog-go/sheepdog/cluster/access"
 	"github.com/sheepdog-go/sheepdog/cluster/admin"
 	"github.com/sheepdog-go/sheepdog/cluster/audit"
 	"github.com/sheepdog-go/sheepdog/cluster/manage"
@@ -67,6 +68,23 @@ func (n *Node) guardNVMe(l net.Listener) net.Listener {
 		return l
 	}
 	return n.Door().Listener(l)
+}
+
+// admitExempt treats a host that need not authenticate as an NBD client on loopback: every local
+// user can claim its name. All grants from before a cluster was secured are exempt.
+func (g *gateway) admitExempt(nc net.Conn, grant *state.ExportHost) error {
+	if !grant.NoAuth || g.options.NVMeInsecure || g.options.Node.Net != nil {
+		return nil
+	}
+	gate := g.node.Gate()
+	caller := gate.NBDCaller(nc.RemoteAddr(), nc.LocalAddr(), nil, false)
+	caller.Via = "nvme"
+	if _, err := gate.Rights(g.node.Map(), caller); err == nil {
+		return nil
+	}
+	err := &access.Denial{Why: "this host does not authenticate, so on loopback it must be root or a user of --allow-user"}
+	gate.Record(caller, audit.Entry{Action: "connect"}, err)
+	return err
 }
 
 func (p nvmePort) close() {
