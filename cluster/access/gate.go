@@ -37,8 +37,8 @@ type Caller struct {
 	Via  string // http, wire or nbd
 	// Admitted names an NBD client that something other than the table lets in.
 	Admitted string
-	// Unproven says that it is admitted only because it is on loopback. It is not root, the server's
-	// user, or one of Gate.Users.
+	// Unproven says that it is admitted only because it is on loopback. It is not root, the
+	// server's user, or one of Gate.Users.
 	Unproven bool
 }
 

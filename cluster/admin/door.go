@@ -8,7 +8,7 @@ import (
 	"github.com/sheepdog-go/sheepdog/cluster/manage"
 )
 
-// doorKey has, in a request's context, a function that returns the door's verdict on the connection.
+// doorKey has, in a request's context, a function that returns the door's verdict.
 type doorKey struct{}
 
 // behindDoor refuses the requests without TLS that a private node does not admit. Those with TLS
@@ -30,8 +30,8 @@ func (s *Server) behindDoor(next http.Handler) http.Handler {
 	})
 }
 
-// checkDoor also refuses a web page in an admitted user's browser. The page's site can point its own
-// name at this node (DNS rebinding), and the page could then read the answers.
+// checkDoor also refuses a web page in an admitted user's browser. The page's site can point its
+// own name at this node (DNS rebinding), and the page could then read the answers.
 func (s *Server) checkDoor(r *http.Request) error {
 	if !s.door.Shut() || identityOf(r).TLS {
 		return nil

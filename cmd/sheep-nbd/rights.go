@@ -32,8 +32,8 @@ func newGate(agreed func() *state.Map, o *options, log *slog.Logger) *access.Gat
 	return &access.Gate{Map: agreed, Users: o.users, Audit: audit.Open(audit.Config{Logger: log})}
 }
 
-// private reports whether the door decides who may connect by TCP. In a secure cluster the gate does.
-// An open cluster on a network gives its plain VDIs to everybody anyway.
+// private reports whether the door decides who may connect by TCP. In a secure cluster the gate
+// does. An open cluster on a network gives its plain VDIs to everybody anyway.
 func (s *service) private(o *options) bool {
 	select {
 	case <-s.found:

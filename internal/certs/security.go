@@ -107,7 +107,7 @@ func (s *Security) Check(ctx context.Context, address string) error {
 	if s.OneVDI {
 		exposed = "open this VDI"
 	}
-	return fmt.Errorf("%w NBD address '%s': without TLS, any machine that can reach it can %s; use --%stls require "+
+	return fmt.Errorf("%w NBD address '%s': without TLS, any machine that can reach it can %s; use --%stls require --%[4]stls-verify "+
 		"(`sheep tls init` creates the certificates), or --%[4]sinsecure to accept the risk", ErrUsage, address, exposed, s.prefix)
 }
 
