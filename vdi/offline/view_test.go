@@ -269,7 +269,9 @@ func TestTransferThatTheMapMissed(t *testing.T) {
 		r.Propose(&state.Command{AlterCopy: &state.AlterCopy{Name: "vm", Copies: 2}})
 		r.Until(time.Minute, "the transfer ends", func() bool { return r.Map().Working("vm").Pool == 1 })
 		r.stop()
-		r.holdsAll(r.open(r.Machine(0).OfflineDirs(), withoutLog(r.Machine(1))))
+		view := r.open(r.Machine(0).OfflineDirs(), withoutLog(r.Machine(1)))
+		fails(t, view, "vm", offline.Options{}, "the cluster went on")
+		holds(t, view, "vm", offline.Options{Stale: true}, r.want["vm"])
 	})
 }
 
