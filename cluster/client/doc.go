@@ -94,6 +94,7 @@
 //	            removed.go   writes to a pool that was removed (R31)
 //	            snapshot.go  a snapshot waits for what is sent again (R22)
 //	the map     watch.go     the map for programs; propose.go: proposing for them
+//	            hostnames.go the addresses of nodes that are known by names
 //	            lookup.go    finding a VDI by its name
 //	            rescue.go    whether a client may continue after a rescue
 //

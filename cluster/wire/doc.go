@@ -18,7 +18,7 @@
 // whose magic, lengths or crc are wrong ends the connection: nothing after it can be trusted.
 //
 // A Network makes the connections. Paths chooses among a node's addresses, and goes through a third
-// node if none works. Resolve finds the addresses of host names, and remembers them for the process.
+// node if none works. Resolve finds the addresses of host names, and remembers them.
 //
 // Goroutines: one reader per connection, started by Start, ended by Close or by the peer; one
 // writer per connection, for what the socket did not take at once. The reader handles every frame

@@ -20,7 +20,7 @@ const ProbeBusy = "an earlier test write has not finished"
 const (
 	// doctorLevel is the level of the first release that can be examined.
 	doctorLevel = 3
-	// skipLinks in DoctorRequest.Skip leaves out all probes of the network. Release 0.11 ignores it.
+	// skipLinks in DoctorRequest.Skip leaves out the network probes. Release 0.11 ignores it.
 	skipLinks = "links"
 
 	// driveTestWait has room for the pings of a node of release 0.11 to neighbours that are down.
