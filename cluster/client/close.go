@@ -1,6 +1,7 @@
 package client
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"maps"
@@ -62,6 +63,9 @@ func (s *session) leave(ctx context.Context) error {
 	flushed, cancel := context.WithTimeout(ctx, flushTimeout)
 	defer cancel()
 	err := s.flushWait(flushed)
+	for err == nil && s.flushIsOvertaken() {
+		err = cmp.Or(context.Cause(flushed), s.flushWait(flushed))
+	}
 	id := s.ident.Load().sess
 	if !s.retire() {
 		if err == nil { // somebody has opened it again
@@ -88,6 +92,17 @@ func (s *session) leave(ctx context.Context) error {
 		return fmt.Errorf("close: %w", s.losses.flush)
 	}
 	return nil
+}
+
+// flushIsOvertaken reports whether a session without users has unflushed writes again. An
+// interrupted program closes its Disk while writes are under way, and their answers can arrive
+// during the last flush.
+func (s *session) flushIsOvertaken() bool {
+	s.c.books.mu.Lock()
+	defer s.c.books.mu.Unlock()
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return s.users == 0 && s.deadErr() == nil && !s.flushes.clean()
 }
 
 // waitEnd waits until a session is not in the map any more. It has time of its own: whoever closes

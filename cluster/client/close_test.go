@@ -7,6 +7,7 @@ import (
 
 	"github.com/sheepdog-go/sheepdog/cluster/client"
 	"github.com/sheepdog-go/sheepdog/cluster/state"
+	"github.com/sheepdog-go/sheepdog/cluster/wire"
 	"github.com/sheepdog-go/sheepdog/tests/world"
 )
 
@@ -28,6 +29,24 @@ func TestR14SessionNobodyHoldsIsEnded(t *testing.T) {
 			t.Errorf("%d sessions in use were ended", n)
 		}
 		closeAll(t, c, d, r)
+	})
+}
+
+// An interrupted command closes its disk while a write is under way, and then exits.
+func TestCloseFlushesAWriteThatOvertakesItsFlush(t *testing.T) {
+	scripted(t, func(t *testing.T, s *script, c *client.Client, d *client.Disk) {
+		write(t, d, 0, 1)
+		s.on(func(r *wire.Request) time.Duration {
+			if r.Kind == wire.KindFlush {
+				return 200 * time.Millisecond
+			}
+			return 100 * time.Millisecond
+		})
+		start(d, writing(1, 2))
+		d.Close(context.Background())
+		if n := c.Stats.Retained.Load(); n != 0 {
+			t.Errorf("Close has left %d bytes unflushed, and the session with them", n)
+		}
 	})
 }
 
