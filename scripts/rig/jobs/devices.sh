@@ -174,6 +174,25 @@ held_by_process() {
   kill $!; detach
 }
 
+# udev's read waits for a server, so only the detach can end it.
+killed_while_udev_reads() {
+  attach --pid-file /tmp/pid; udevadm settle
+  kill -9 "$(cat /tmp/pid)"; echo change >/sys/block/nbd0/uevent
+  eventually is_open
+  timeout 25 sheep-nbd -d /dev/nbd0; eventually gone
+  udevadm settle; eventually attach; detach
+}
+# shellcheck disable=SC2010 # only ls shows the targets of all links at once
+is_open() { ls -l /proc/[0-9]*/fd 2>/dev/null | grep -q ' /dev/nbd0$'; }
+
+# The node cannot tell the connections of another machine from several writers.
+several_connections_from_afar() {
+  refused '' nbd-client "$NODE" /dev/nbd1 -N vm -C 2
+  dmesg | grep 'multiple connections'
+  eventually nbd-client "$NODE" /dev/nbd1 -N vm
+  sheep-nbd -d /dev/nbd1; gone nbd1
+}
+
 held_by_container() {
   attach
   unshare -m sh -c 'mount -t ext4 /dev/nbd0p1 /mnt; exec sleep 1000' &
