@@ -31,7 +31,7 @@ type Store interface {
 	// means all of it.
 	Get(ctx context.Context, key, version string, offset, length int64) ([]byte, error)
 	// List returns all versions of the objects whose keys have a prefix. Each key's versions are in
-	// the order of their creation.
+	// the order of their creation. Of its delete markers, only one that hides it comes last.
 	List(ctx context.Context, prefix string) ([]Object, error)
 	// Delete deletes a version, or returns ErrLocked. With version "" a store that has versions
 	// adds a delete marker instead. A missing object is no error.

@@ -27,14 +27,34 @@ type page struct {
 	NextKeyMarker         string
 	NextVersionIDMarker   string `xml:"NextVersionIdMarker"`
 	NextContinuationToken string
-	// Versions and delete markers alternate, and their order matters.
-	Elements []struct {
-		XMLName      xml.Name
-		Key          string
-		VersionID    string `xml:"VersionId"`
-		Size         int64
-		LastModified time.Time
-	} `xml:",any"`
+	Elements              []element `xml:",any"`
+}
+
+// element is an object, a version or a delete marker.
+type element struct {
+	XMLName      xml.Name
+	Key          string
+	VersionID    string `xml:"VersionId"`
+	IsLatest     bool
+	Size         int64
+	LastModified time.Time
+}
+
+// history puts a listing into the order of bucket.Store.List. A server lists a key's newest version
+// first, but may list the delete markers apart, as versitygw does. So only IsLatest tells whether a
+// key is deleted. Times cannot, since they may be whole seconds.
+func (s *Store) history(listed []element) []bucket.Object {
+	var earlier, latest []bucket.Object
+	for _, e := range slices.Backward(listed) {
+		o := bucket.Object{Key: strings.TrimPrefix(e.Key, s.prefix), Version: e.VersionID,
+			Size: e.Size, Modified: e.LastModified, DeleteMarker: e.XMLName.Local == "DeleteMarker"}
+		if e.IsLatest {
+			latest = append(latest, o)
+		} else {
+			earlier = append(earlier, o)
+		}
+	}
+	return append(earlier, latest...)
 }
 
 // parsePage takes nothing else for an empty listing: an omitted point's packs would be deleted.
@@ -61,11 +81,11 @@ func (s *Store) List(ctx context.Context, prefix string) ([]bucket.Object, error
 		return nil, s.wrap("list", prefix, err)
 	}
 	s.listed.Store(true)
-	slices.Reverse(list) // the server lists the newest version first
 	return list, nil
 }
 
-func (s *Store) list(ctx context.Context, prefix string, versions bool, retry func(context.Context, func(*attempt) error) error) (list []bucket.Object, err error) {
+func (s *Store) list(ctx context.Context, prefix string, versions bool, retry func(context.Context, func(*attempt) error) error) ([]bucket.Object, error) {
+	var list []element
 	r := &request{method: http.MethodGet, query: url.Values{"prefix": {s.prefix + prefix}}}
 	if versions {
 		r.query.Set("versions", "")
@@ -93,12 +113,11 @@ func (s *Store) list(ctx context.Context, prefix string, versions bool, retry fu
 		}
 		for _, e := range p.Elements {
 			if kind := e.XMLName.Local; kind == "Contents" || kind == "Version" || kind == "DeleteMarker" {
-				list = append(list, bucket.Object{Key: strings.TrimPrefix(e.Key, s.prefix), Version: e.VersionID,
-					Size: e.Size, Modified: e.LastModified, DeleteMarker: kind == "DeleteMarker"})
+				list = append(list, e)
 			}
 		}
 		if !p.IsTruncated {
-			return list, nil
+			return s.history(list), nil
 		}
 		for name, value := range map[string]string{
 			"key-marker": p.NextKeyMarker, "version-id-marker": p.NextVersionIDMarker, "continuation-token": p.NextContinuationToken,

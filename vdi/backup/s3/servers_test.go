@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"io"
 	"net/http"
+	"slices"
 	"strings"
 	"syscall"
 	"testing"
@@ -52,14 +53,30 @@ func TestDialects(t *testing.T) {
 	}
 }
 
+// TestVersionsAreListedInOrder tries every history of five uploads and deletions of one key.
 func TestVersionsAreListedInOrder(t *testing.T) {
-	s, ctx := via(t, s3test.NewServer(s3test.Dialects["Ceph RGW"]), ""), t.Context()
-	s.Put(ctx, "key", nil, time.Time{})
-	s.Delete(ctx, "key", "")
-	s.Put(ctx, "key", nil, time.Time{})
-	list, err := s.List(ctx, "")
-	if err != nil || len(list) != 3 || list[0].Version != "1" || !list[1].DeleteMarker || list[2].Version != "3" {
-		t.Errorf("%+v, %v", list, err)
+	for history := range 1 << 4 {
+		s, ctx := via(t, s3test.NewServer(s3test.Dialects["Ceph RGW"]), ""), t.Context()
+		var want []string
+		for step := range 5 {
+			deletes := history<<1>>step&1 == 1
+			if deletes {
+				s.Delete(ctx, "key", "")
+			} else {
+				version, _ := s.Put(ctx, "key", nil, time.Time{})
+				want = append(want, version)
+			}
+			list, err := s.List(ctx, "")
+			var got []string
+			for _, o := range list {
+				if !o.DeleteMarker {
+					got = append(got, o.Version)
+				}
+			}
+			if err != nil || len(list) != step+1 || list[step].DeleteMarker != deletes || !slices.Equal(got, want) {
+				t.Errorf("history %04b, step %d: %+v, %v", history, step, list, err)
+			}
+		}
 	}
 }
 

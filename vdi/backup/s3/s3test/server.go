@@ -152,9 +152,14 @@ func (s *Server) get(w http.ResponseWriter, r *http.Request, key, version string
 	return nil
 }
 
+// list is like that of versitygw: each page has its delete markers before its versions.
 func (s *Server) list(w io.Writer, r *http.Request) error {
 	query := r.URL.Query()
 	objects, err := s.Store.List(r.Context(), query.Get("prefix"))
+	latest := map[string]string{}
+	for _, o := range objects {
+		latest[o.Key] = o.Version
+	}
 	slices.Reverse(objects)
 	slices.SortStableFunc(objects, func(a, b bucket.Object) int { return strings.Compare(a.Key, b.Key) })
 	after := cmp.Or(query.Get("key-marker"), query.Get("continuation-token"))
@@ -172,13 +177,13 @@ func (s *Server) list(w io.Writer, r *http.Request) error {
 		objects = objects[:pageKeys]
 		fmt.Fprintf(w, next, escape(objects[pageKeys-1].Key), objects[pageKeys-1].Version)
 	}
-	for _, o := range objects {
-		name := item
-		if o.DeleteMarker {
-			name = "DeleteMarker"
+	for _, name := range []string{"DeleteMarker", item} {
+		for _, o := range objects {
+			if o.DeleteMarker == (name == "DeleteMarker") {
+				fmt.Fprintf(w, "<%s><Key>%s</Key><VersionId>%s</VersionId><IsLatest>%t</IsLatest><Size>%d</Size><LastModified>%s</LastModified></%[1]s>",
+					name, escape(o.Key), o.Version, latest[o.Key] == o.Version, o.Size, o.Modified.UTC().Format(time.RFC3339Nano))
+			}
 		}
-		fmt.Fprintf(w, "<%s><Key>%s</Key><VersionId>%s</VersionId><Size>%d</Size><LastModified>%s</LastModified></%[1]s>",
-			name, escape(o.Key), o.Version, o.Size, o.Modified.UTC().Format(time.RFC3339Nano))
 	}
 	fmt.Fprintf(w, "</%s>", root)
 	return err
