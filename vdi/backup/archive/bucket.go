@@ -113,16 +113,21 @@ func (a *Bucket) Broken(key string) ([]error, error) { return a.folder(key).Brok
 
 // Bases are the backups that can be restored. It first examines those that are in doubt.
 func (a *Bucket) Bases(ctx context.Context, v *Subject, _ Report) ([]*Point, error) {
-	keys := []string{v.Key}
-	for _, p := range a.folder(v.Key).parents {
-		keys = append(keys, ParentKey(p.Head.Origin))
-	}
-	for _, key := range keys {
+	for _, key := range a.withParents(v.Key) {
 		if err := a.b.Examine(ctx, key); err != nil {
 			return nil, err
 		}
 	}
 	return a.Points(ctx, v.Key)
+}
+
+// withParents returns the keys of a folder and of its parents.
+func (a *Bucket) withParents(key string) []string {
+	keys := []string{key}
+	for _, p := range a.folder(key).parents {
+		keys = append(keys, ParentKey(p.Head.Origin))
+	}
+	return keys
 }
 
 func (a *Bucket) Pin(v *Subject, points []*Point, keep []bool) { v.pinOtherClusters(points, keep) }
@@ -290,9 +295,7 @@ func (a *Bucket) delete(ctx context.Context, key string, selected selector) (del
 			return 0, 0, neededParent(users)
 		}
 	}
-	if a.Path != "" {
-		noteDeletion(ctx, a, a.folder(key), selected)
-	}
+	noteDeletion(ctx, a, a.folder(key), selected)
 	for _, p := range points {
 		switch err := a.remove(ctx, p); {
 		case errors.Is(err, bucket.ErrLocked):

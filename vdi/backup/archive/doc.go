@@ -3,7 +3,7 @@
 //
 // One run:
 //
-//	find each VDI's backups ─▶ snapshot all VDIs at one moment ─▶ then for each VDI:
+//	find each VDI's backups ─▶ snapshot all VDIs at one moment ─▶ scrub ─▶ then for each VDI:
 //	    finish what an earlier run began ─▶ write what changed ─▶ check it
 //	    ─▶ delete the older snapshots of this archive ─▶ thin the archive out
 //

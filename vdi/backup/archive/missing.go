@@ -11,7 +11,7 @@ import (
 )
 
 // suggestDeletion formats the command that deletes from some folders of an archive.
-func suggestDeletion(a Source, folders []string, options ...string) string {
+func suggestDeletion(a any, folders []string, options ...string) string {
 	var target string
 	switch a := a.(type) {
 	case *Dir:

@@ -249,8 +249,8 @@ func (c *cell) play(f *tableFile, damage string, checked bool) {
 		switch f.kind {
 		case "config":
 			return c.options.Key.Path != ""
-		case "stream", "point", "pack": // no run reads everything that it builds on
-			return round >= f.round && (round <= lastBefore || !checked)
+		case "stream", "point", "pack": // no run to a server reads everything that it builds on
+			return round >= f.round && (round <= lastBefore || !checked && c.path == "")
 		}
 		return false
 	}

@@ -70,7 +70,13 @@ func (t *tableTarget) reading() (archive.Archive, error) {
 		return archive.Read(t.path)
 	}
 	b, err := bucket.Read(t.w.Ctx, t.newStore(), t.options)
-	return archive.NewBucket(b), err
+	return t.inBucket(b), err
+}
+
+func (t *tableTarget) inBucket(b *bucket.Bucket) *archive.Bucket {
+	a := archive.NewBucket(b)
+	a.Path = t.path
+	return a
 }
 
 func (t *tableTarget) writing(f func(archive.Target) error) error {
@@ -85,7 +91,7 @@ func (t *tableTarget) writing(f func(archive.Target) error) error {
 	if err != nil {
 		return err
 	}
-	return errors.Join(f(archive.NewBucket(b)), b.Close(t.w.Ctx))
+	return errors.Join(f(t.inBucket(b)), b.Close(t.w.Ctx))
 }
 
 func (t *tableTarget) must(err error) {

@@ -12,6 +12,8 @@ import (
 	"strings"
 	"syscall"
 
+	"golang.org/x/sys/unix"
+
 	"github.com/sheepdog-go/sheepdog/internal/durable"
 	"github.com/sheepdog-go/sheepdog/vdi/backup"
 	"github.com/sheepdog-go/sheepdog/vdi/backup/flow"
@@ -109,6 +111,7 @@ func (p *Point) verify(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
+	unix.Fadvise(int(f.Fd()), 0, 0, unix.FADV_DONTNEED) // so that it is read from the drive
 	if _, err = backup.Check(flow.Reader(ctx, f)); err == nil || damage(err) {
 		err = unrecorded(err, writeVerdict(p.File, info, err))
 		p.verified, p.damage = true, err

@@ -65,6 +65,37 @@ func (b *Bucket) CheckPacks(ctx context.Context, points []*Point, selected func(
 	return err
 }
 
+// Scrub is CheckPacks for the intact points of a folder. It reads only the indexes of those that
+// need a selected pack, and calls selected once for each pack.
+func (b *Bucket) Scrub(ctx context.Context, folder string, selected func(key string) bool, report func(done, total uint64)) error {
+	var points []*Point
+	due := map[string]bool{}
+	for _, p := range slices.DeleteFunc(b.Folder(folder), func(p *Point) bool { return !p.usable() }) {
+		needs := false
+		for id := range p.packIDs() {
+			key := id.key()
+			if _, asked := due[key]; !asked {
+				due[key] = selected(key)
+			}
+			needs = needs || due[key]
+		}
+		if needs {
+			points = append(points, p)
+		}
+	}
+	return b.CheckPacks(ctx, points, func(key string) bool { return due[key] }, report)
+}
+
+// Bytes is the size of all packs.
+func (b *Bucket) Bytes() (n int64) {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	for _, f := range b.packs {
+		n += f.Size
+	}
+	return n
+}
+
 // read verifies the points' indexes, and their records in the packs that are selected or too short.
 func (c *checker) read(ctx context.Context, points []*Point, selected func(packID) bool, report func(done, total uint64)) error {
 	for _, p := range points {

@@ -177,6 +177,9 @@ func (s *Store) Get(ctx context.Context, key, _ string, offset, length int64) ([
 	if err != nil {
 		return nil, AsDamage(err)
 	}
+	if length == 0 { // as in a check, which must read the drive and not the cache
+		unix.Fadvise(int(f.Fd()), 0, 0, unix.FADV_DONTNEED)
+	}
 	size := max(info.Size()-offset, 0)
 	body := make([]byte, min(size, cmp.Or(length, size)))
 	_, err = io.ReadFull(flow.Reader(ctx, io.NewSectionReader(f, offset, size)), body)
