@@ -17,12 +17,13 @@ import (
 )
 
 func (s *shell) backupServeCommand() *command {
-	flags := withArchive(
+	flags := withAsk(withArchive(
 		&cli.StringFlag{Name: "socket", TakesFile: true, Aliases: []string{"k"}, Usage: "listen on the unix socket `PATH` (required)"},
-		&cli.StringFlag{Name: "at", DefaultText: "the newest", Usage: "serve the last backup up to `TIME`"}, tryDamagedFlag)
+		&cli.StringFlag{Name: "at", DefaultText: "the newest", Usage: "serve the last backup up to `TIME`"}, tryDamagedFlag)...)
 	return &command{Command: cli.Command{Name: "serve", Usage: "export a backup read-only over NBD", Action: s.backupServe,
-		Description: "The command needs no cluster, and runs until it is interrupted. The export's name is NAME or empty.",
-		Flags:       append(append(flags, cliflags.Socket("")...), cliflags.Key()...)},
+		Description: "The command runs until it is interrupted. The export's name is NAME or empty. " +
+			"It needs no cluster. If one answers, and has made a newer backup than the target has, the command asks for --at.",
+		Flags: append(append(flags, cliflags.Socket("")...), cliflags.Key()...)},
 		Args: []argument{archiveArg, archivedArg}, Examples: []string{"sheep backup serve /mnt/backup db --at 2026-12-20 -k /run/db.sock"}}
 }
 
@@ -50,11 +51,12 @@ func (s *shell) serveBackup(c *cli.Context, target, name string, at time.Time, s
 	if err != nil {
 		return err
 	}
+	known := s.mapIfAny(c, "the cluster may have made newer backups than this target has")
 	a, err := s.readArchive(c, target)
 	if err != nil {
 		return err
 	}
-	image, err := archive.OpenImage(c.Context, a, name, at)
+	image, err := archive.OpenImage(c.Context, a, name, at, known)
 	if err != nil {
 		return err
 	}

@@ -116,24 +116,20 @@ func TestB12FormerName(t *testing.T) {
 		a.removes(2)
 		b.rename("vm", "db")
 		b.save("db", "current")
-		b.warnings = nil
 		b.gives("db", newest, "current")
 		b.gives("vm", left, "new")
-		if strings.Contains(fmt.Sprint(b.warnings), "newer backups") {
-			b.Errorf("these restores miss nothing: %q", b.warnings)
-		}
-		b.gives("vm", newest, "new")
-		b.warned("newer backups under the name db")
-		offered := answers.FindStringSubmatch(fmt.Sprint(b.warnings))
+		_, err := archive.Restore(b.w.Ctx, b.reader(), b.target(), "vm", newest, "restored")
+		offered := regexp.MustCompile("newer backups under the name db: `(.*/)` .* `--at (.*)`").FindStringSubmatch(fmt.Sprint(err))
 		if offered == nil {
-			b.Fatalf("no folder is named: %q", b.warnings)
+			b.Fatalf("a restore by the former name: %v", err)
 		}
-		b.gives(offered[1], newest, "current")
-		served, err := archive.OpenImage(b.w.Ctx, b.reader().(archive.Archive), "vm", newest)
+		last, err := time.Parse(archive.Stamp, offered[2])
 		b.ok(err)
-		served.Close()
-		if !strings.Contains(fmt.Sprint(served.Warnings), "newer backups under the name db") {
-			b.Errorf("the image has the warnings %q", served.Warnings)
+		b.gives(offered[1], newest, "current")
+		b.gives("vm", last, "new")
+		_, err = archive.OpenImage(b.w.Ctx, b.reader().(archive.Archive), "vm", newest, nil)
+		if !strings.Contains(fmt.Sprint(err), "newer backups under the name db") {
+			b.Errorf("an export by the former name: %v", err)
 		}
 		_, err = archive.NewPlan(b.w.Ctx, b.reader(), archive.Selection{Patterns: []string{"vm"}})
 		if _, asks := errors.AsType[*archive.ClustersError](err); !asks {

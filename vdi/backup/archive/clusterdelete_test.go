@@ -167,7 +167,7 @@ func TestB12DeleteCluster(t *testing.T) {
 			}
 			_, ofA, _ := strings.Cut(question.Remedy, "if cluster "+a.m().Cluster)
 			b.follow(strings.Split(ofA, ";")[0])
-			served, err := archive.OpenImage(b.w.Ctx, b.reader().(archive.Archive), "vm", newest)
+			served, err := archive.OpenImage(b.w.Ctx, b.reader().(archive.Archive), "vm", newest, nil)
 			b.ok(err)
 			served.Close()
 			d, err := archive.PlanDeletion(b.w.Ctx, b.reader().(archive.Archive), a.m().Cluster, nil)
@@ -206,7 +206,7 @@ func TestB12DeleteCluster(t *testing.T) {
 		},
 		"a held backup stays, and so do all others": func(a, b place) {
 			points := moved(a, b)
-			served, err := archive.OpenImage(b.w.Ctx, b.reader().(archive.Archive), "vm", points[1].Head.Taken)
+			served, err := archive.OpenImage(b.w.Ctx, b.reader().(archive.Archive), "vm", points[1].Head.Taken, nil)
 			b.ok(err)
 			if n, err := a.deleteCluster(a.m().Cluster); n > 0 || !errors.Is(err, archive.ErrHeld) {
 				a.Errorf("%d, %v", n, err)

@@ -37,7 +37,7 @@ func TestB11Drill(t *testing.T) {
 		live.gives("vm", own[1].Head.Taken, "live")
 		live.gives("vm", live.points("vm")[2].Head.Taken, "drill")
 		live.warned("comes from cluster " + drill.m().Cluster)
-		served, err := archive.OpenImage(live.w.Ctx, live.reader().(archive.Archive), "vm", newest)
+		served, err := archive.OpenImage(live.w.Ctx, live.reader().(archive.Archive), "vm", newest, nil)
 		live.ok(err)
 		if served.Close(); !strings.Contains(strings.Join(served.Warnings, "\n"), "comes from cluster "+drill.m().Cluster) {
 			live.Errorf("the drill's backup is served with the warnings %q", served.Warnings)

@@ -109,7 +109,7 @@ func TestEveryReaderRecordsDamage(t *testing.T) {
 			return failed
 		},
 		"serve": func(s *damageSite, at time.Time) error {
-			image, err := archive.OpenImage(s.w.Ctx, s.open(), "vm", at)
+			image, err := archive.OpenImage(s.w.Ctx, s.open(), "vm", at, nil)
 			if err != nil {
 				s.Fatal(err)
 			}
@@ -156,7 +156,7 @@ func TestRecordedDamageIsNotFinal(t *testing.T) {
 				s.Fatal(err)
 			}
 		}
-		image, err := archive.OpenImage(s.w.Ctx, trying(), "vm", newest)
+		image, err := archive.OpenImage(s.w.Ctx, trying(), "vm", newest, nil)
 		if err != nil {
 			s.Fatal(err)
 		}

@@ -9,6 +9,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/sheepdog-go/sheepdog/cluster/state"
 	"github.com/sheepdog-go/sheepdog/vdi/backup"
 	"github.com/sheepdog-go/sheepdog/vdi/backup/flow"
 )
@@ -20,11 +21,12 @@ type Image struct {
 	releases []func()
 }
 
-// OpenImage opens the backup that Choose selects, and holds it until Close. It needs no cluster.
-func OpenImage(ctx context.Context, a Archive, name string, at time.Time) (m *Image, err error) {
+// OpenImage opens the backup that Choose selects, and holds it until Close. It needs no cluster,
+// so known may be nil. Otherwise it fails if that cluster has made a newer backup.
+func OpenImage(ctx context.Context, a Archive, name string, at time.Time, known *state.Map) (m *Image, err error) {
 	var warnings []string
 	warn := func(text string) { warnings = append(warnings, text) }
-	links, err := chooseLinks(ctx, a, name, at, "", warn)
+	links, err := chooseLinks(ctx, a, name, at, "", known, warn)
 	if err != nil {
 		return nil, err
 	}

@@ -243,7 +243,7 @@ func (t *modelTarget) serve(l archive.Link) ([]byte, bool) {
 	if !ok {
 		return nil, false
 	}
-	image, err := archive.OpenImage(t.w.Ctx, a, l.Folder.Key+"/", l.Point.Head.Taken)
+	image, err := archive.OpenImage(t.w.Ctx, a, l.Folder.Key+"/", l.Point.Head.Taken, nil)
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -56,7 +56,7 @@ func (n *Now) Restore(ctx context.Context, to *backup.Target, disk string, at ti
 	if snapshots {
 		return nil, missingf("%s is not being restored", name)
 	}
-	links, err := chooseLinks(ctx, n.From, disk, at, backup.ClusterOf(m.Cluster), to.Warn)
+	links, err := chooseLinks(ctx, n.From, disk, at, backup.ClusterOf(m.Cluster), m, to.Warn)
 	if err != nil {
 		return nil, err
 	}

@@ -46,7 +46,7 @@ type Plan struct {
 // Item is one VDI of a Plan.
 type Item struct {
 	Name string
-	Link       // Point is nil if Err is set
+	Link       // Point may be nil if Err is set
 	Err  error // why it cannot be restored
 
 	head *backup.Head // of Point, or else of the folder's last backup; may be nil
@@ -119,7 +119,25 @@ func NewPlan(ctx context.Context, a Source, sel Selection) (*Plan, error) {
 	case sel.Cluster == "" && sel.Into != nil:
 		p.Warning = otherCluster(all, p.Cluster, here)
 	}
-	return p, p.narrow(sel)
+	if err := p.narrow(sel); err != nil {
+		return p, err
+	}
+	return p, p.refuseOutdated(ctx, all, sel)
+}
+
+// refuseOutdated fails the items of which the destination has made a newer backup. A VDI that it
+// has is left alone anyway, or continued from the backup that an earlier command has chosen.
+func (p *Plan) refuseOutdated(ctx context.Context, all []*Folder, sel Selection) error {
+	newer, err := findLacking(ctx, p.from, all, sel.Into)
+	if err != nil || sel.Into == nil {
+		return err
+	}
+	for _, it := range p.Items {
+		if it.Err == nil && sel.Into.Working(it.Name) == nil {
+			it.Err = newer.confirm(it.Link, it.Name, sel.At)
+		}
+	}
+	return nil
 }
 
 // onePlan picks the cluster, or returns nil. Unless the selection names it, each of these rules in

@@ -1,6 +1,7 @@
 package archive
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -34,7 +35,7 @@ func chooseOrAsk(ctx context.Context, a Source, all []*Folder, name string, at t
 	}
 	if err == nil {
 		warning, err = k.confirm(Link{f, p}, name, at, here)
-		warning = strings.Trim(k.movedOn(Link{f, p})+"; "+warning, "; ")
+		err = cmp.Or(err, k.movedOn(Link{f, p}, name, at))
 	}
 	if errors.Is(err, errQuestion) {
 		err = fmt.Errorf("%w%s", err, questionRemedy(ctx, a, here, []string{name}))
@@ -42,23 +43,26 @@ func chooseOrAsk(ctx context.Context, a Source, all []*Folder, name string, at t
 	return f, p, warning, err
 }
 
-// movedOn warns of a backup in a folder that its VDI has left after a fork. That folder keeps the
-// old name when the VDI is renamed.
-func (k *forks) movedOn(chosen Link) (warning string) {
+// movedOn refuses a backup in a folder that its VDI has left after a fork, unless the command has
+// named the folder or the exact time. That folder keeps the old name when the VDI is renamed.
+func (k *forks) movedOn(chosen Link, name string, at time.Time) (err error) {
+	taken := stamp(chosen.Point.Head.Taken)
+	if name == chosen.Folder.Key+"/" || taken == stamp(at) {
+		return nil
+	}
 	for _, l := range k.lasts {
 		if l.Point.Cluster() != chosen.Point.Cluster() || !k.related(l.Folder, chosen.Folder) {
 			continue
 		}
 		if l.Folder == chosen.Folder {
-			return ""
+			return nil
 		}
 		if order(l.Point.Head, chosen.Point.Head) > 0 {
-			warning = fmt.Sprintf("this data is of %s, and cluster %s has made newer backups under the name %s: "+
-				"`%s` in place of the name selects them", stamp(chosen.Point.Head.Taken), l.Point.Cluster(),
-				l.Point.Head.Disk, backup.Quote(l.Folder.Key+"/"))
+			err = fmt.Errorf("cluster %s has made newer backups under the name %s: `%s` in place of the name selects them, "+
+				"and `--at %s` the last one under this name", l.Point.Cluster(), l.Point.Head.Disk, backup.Quote(l.Folder.Key+"/"), taken)
 		}
 	}
-	return warning
+	return err
 }
 
 // handedOver reports whether another cluster has restored a folder's last backup, and continues it

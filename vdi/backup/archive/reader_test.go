@@ -32,7 +32,7 @@ var readingCommands = map[string]readingCommand{
 	"restore --all":       restoring(true, false),
 	"restore --all --now": restoring(true, true),
 	"serve": func(p place) (func() (string, error), error) {
-		image, err := archive.OpenImage(p.w.Ctx, p.reader().(archive.Archive), "vm", newest)
+		image, err := archive.OpenImage(p.w.Ctx, p.reader().(archive.Archive), "vm", newest, nil)
 		return func() (string, error) {
 			defer image.Close()
 			object, err := image.Object(p.w.Ctx, 0)
@@ -230,7 +230,7 @@ func TestB10HoldLivesAsLongAsItsReader(t *testing.T) {
 		}
 		for _, readOnly := range []bool{false, true} {
 			dead.Store(readOnly)
-			image, err := archive.OpenImage(t.Context(), open(), "vm", newest)
+			image, err := archive.OpenImage(t.Context(), open(), "vm", newest, nil)
 			if err != nil || (len(image.Warnings) > 0) != readOnly {
 				t.Fatal(image, err)
 			}

@@ -18,8 +18,9 @@ import (
 func Restore(ctx context.Context, a Source, to *backup.Target, disk string, at time.Time, name string) (*backup.Head, error) {
 	final := *to
 	final.Final = true
-	here := backup.ClusterOf(to.Client.Map().Cluster)
-	links, err := chooseLinks(ctx, a, disk, at, here, to.Warn)
+	m := to.Client.Map()
+	here := backup.ClusterOf(m.Cluster)
+	links, err := chooseLinks(ctx, a, disk, at, here, m, to.Warn)
 	if err != nil {
 		return nil, err
 	}
@@ -50,14 +51,18 @@ func Restore(ctx context.Context, a Source, to *backup.Target, disk string, at t
 }
 
 // chooseLinks returns the backup that Choose selects, after its parents. It fails if a person has
-// to choose among clusters. warn may be nil.
-func chooseLinks(ctx context.Context, a Source, name string, at time.Time, here string, warn func(string)) ([]Link, error) {
+// to choose among clusters, or if the cluster of m has made a newer backup. m and warn may be nil.
+func chooseLinks(ctx context.Context, a Source, name string, at time.Time, here string, m *state.Map, warn func(string)) ([]Link, error) {
 	all, err := a.Folders()
 	if err != nil {
 		return nil, err
 	}
 	f, p, text, err := chooseOrAsk(ctx, a, all, name, at, here)
 	if err != nil {
+		return nil, err
+	}
+	newer, err := findLacking(ctx, a, all, m)
+	if err = cmp.Or(err, newer.confirm(Link{f, p}, name, at)); err != nil {
 		return nil, err
 	}
 	if text = cmp.Or(text, otherCluster(all, p.Cluster(), here)); text != "" && warn != nil {

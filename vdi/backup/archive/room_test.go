@@ -84,7 +84,7 @@ func TestFullTargetNamesAReader(t *testing.T) {
 		s.create("big", "1")
 		s.run("big")
 		s.run("big")
-		served, err := archive.OpenImage(s.w.Ctx, s.source().(archive.Archive), "big", newest)
+		served, err := archive.OpenImage(s.w.Ctx, s.source().(archive.Archive), "big", newest, nil)
 		if err != nil {
 			s.Fatal(err)
 		}

@@ -21,7 +21,8 @@ const (
 	deletedPrefix = "deleted-"
 )
 
-// noteDeletion is called before backups of a folder are deleted. If it fails, a snapshot stays.
+// noteDeletion is called before backups of a folder are deleted. If it fails, a snapshot stays,
+// and a restore asks for a time (newer.go).
 func noteDeletion(ctx context.Context, a Notes, f *Folder, selected selector) {
 	list := candidates([]*Folder{f})
 	goes := func(c candidate) bool { return selected.takes(c.loss) }

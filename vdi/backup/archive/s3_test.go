@@ -135,7 +135,7 @@ func TestBadLine(t *testing.T) {
 		defer restored.Close()
 		restored.Holds(data, 0, "after the restore")
 
-		image, err := archive.OpenImage(s.w.Ctx, s.archiveVia(badLine()), "vm", newest)
+		image, err := archive.OpenImage(s.w.Ctx, s.archiveVia(badLine()), "vm", newest, nil)
 		if err != nil {
 			s.Fatal(err)
 		}
