@@ -85,6 +85,7 @@ const (
 	MirrorBehind   Code = "mirror-behind"
 	MirrorDiverged Code = "mirror-diverged"
 	MirrorDiffers  Code = "mirror-differs"
+	NotMirrored    Code = "not-mirrored"
 	BackupFailed   Code = "backup-failed"
 	BackupLate     Code = "backup-late"
 	Filling        Code = "filling"
@@ -169,6 +170,7 @@ var Kinds = []Kind{
 	{MirrorDiverged, Critical, "Both sites of a mirror have writes of their own."},
 	{MirrorDiffers, Critical, "The two sites of a mirror have different data."},
 	{MirrorBehind, Warning, "A mirror needs attention."},
+	{NotMirrored, Warning, "A VDI has replaced a mirrored one, and is not mirrored."},
 	{BackupFailed, Warning, "A backup run has failed."},
 	{BackupLate, Warning, "Some VDIs have no recent backup."},
 	{BackupMissing, Warning, "Some VDIs have never been backed up."},

@@ -13,6 +13,7 @@ type Mirror struct {
 	Is                        string // a manage.MirrorCondition
 	Error                     string
 	VDIs, Uncopied, Differing []string
+	Unmirrored                []string
 }
 
 // Troubled says that the set would lose more than expected in a disaster, or needs a decision.
@@ -23,6 +24,9 @@ func (v *View) findMirrors() {
 		about := Subject{Kind: KindMirror, Name: set.Name}
 		if text, next := set.DiffersAdvice(); text != "" {
 			v.observe(Finding{Key: Key{MirrorDiffers, about}, Text: "set " + set.Name + ": " + text, VDIs: set.Differing, Remedies: Advice(next)})
+		}
+		if text, next := set.UnmirroredAdvice(); text != "" {
+			v.observe(Finding{Key: Key{NotMirrored, about}, Text: "set " + set.Name + ": " + text, VDIs: set.Unmirrored, Remedies: Advice(next)})
 		}
 		if !set.Troubled() || set.Is == "differs" {
 			continue
@@ -87,6 +91,16 @@ func (st Mirror) DiffersAdvice() (text, next string) {
 		fmt.Sprintf("find out which site has lost data, and run `sheep mirror verify %s NAME --repair-from SITE` there, "+
 			"with the other site as SITE: primary or standby; the overwritten data stays as a snapshot; "+
 			"`sheep mirror verify %[1]s` here then ends this finding", st.Name)
+}
+
+// UnmirroredAdvice is Advice for the VDIs that have replaced members of the set. It holds in any
+// condition.
+func (st Mirror) UnmirroredAdvice() (text, next string) {
+	if len(st.Unmirrored) == 0 {
+		return "", ""
+	}
+	return "these VDIs have taken the names of its members, and are not mirrored: " + strings.Join(st.Unmirrored, ", "),
+		fmt.Sprintf("if %s replaces that member, run `sheep vdi set %s mirror=%s`", st.Unmirrored[0], Quote(st.Unmirrored[0]), st.Name)
 }
 
 // fromOtherSite is the step that gets damaged blocks back from a mirror, if the cluster has one. It

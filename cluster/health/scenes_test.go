@@ -443,6 +443,7 @@ var scenes = map[string]func(s *scene){
 	"mirror unfinished": func(s *scene) { s.mirror(manage.MirrorUnfinished, state.MirrorDemoting) },
 	"mirror diverged":   func(s *scene) { s.mirror(manage.MirrorDiverged, state.MirrorPrimary) },
 	"mirror differs":    func(s *scene) { s.mirror(manage.MirrorDiffers, state.MirrorStandby).Differing = []string{"db"} },
+	"not mirrored":      func(s *scene) { s.mirror(manage.MirrorOK, state.MirrorPrimary).Unmirrored = []string{"web"} },
 	"backup late":       func(s *scene) { s.vdi(state.CreateVDI{Name: "vm"}).LastBackup = then.Add(-48 * time.Hour) },
 	"backup failed": func(s *scene) {
 		s.m.BackupTargets = []state.BackupTarget{{Name: "/backups", Failure: &state.BackupFailure{Time: then, Why: "no space", VDIs: []string{"vm"}}}}

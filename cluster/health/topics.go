@@ -42,7 +42,7 @@ func (c Code) Topic() Topic {
 		return OnRestarts
 	case NodeOld, LevelBehind:
 		return OnVersions
-	case MirrorBehind, MirrorDiverged, MirrorDiffers:
+	case MirrorBehind, MirrorDiverged, MirrorDiffers, NotMirrored:
 		return OnMirrors
 	case BackupFailed, BackupLate, BackupMissing, NotQuiesced:
 		return OnBackups

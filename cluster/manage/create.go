@@ -163,5 +163,14 @@ func (m *Manager) RenameVDI(ctx context.Context, r RenameRequest) (VDI, error) {
 	if err := state.CheckNewName(r.To); err != nil {
 		return VDI{}, malformed(err)
 	}
-	return m.changeVDI(ctx, nil, r.To, state.Command{RenameVDI: &state.RenameVDI{Name: r.Name, New: r.To}})
+	now, err := m.Cluster.Family(ctx, r.Name)
+	if err != nil {
+		return VDI{}, err
+	}
+	if remember := state.BeforeRename(now.Working(r.Name)); remember != nil {
+		if _, err := m.Do(ctx, state.Command{SetVDI: remember}); err != nil {
+			return VDI{}, err
+		}
+	}
+	return m.changeVDI(ctx, now, r.To, state.Command{RenameVDI: &state.RenameVDI{Name: r.Name, New: r.To}})
 }

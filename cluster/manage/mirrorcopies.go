@@ -45,14 +45,34 @@ func (m *Manager) warnOfGaps(before *state.Map, set *state.MirrorSet) {
 	} else if receivesNew(before, set) {
 		m.warn("", "Warning: the set lacks a VDI that has joined it at the other site, because its first copy was not complete.")
 	}
-	for _, v := range before.Members(set.Name) {
-		if state.IsAltered(before.Holds(v)) {
-			m.warn("", "Warning: a forced recovery may have changed the copy of %s since its last round.", v.Name)
+	for _, doubt := range doubtsOf(before, set) {
+		m.warn("", "Warning: %s.", doubt)
+	}
+}
+
+// doubtsOf says why the copies of a standby may differ from their originals.
+func doubtsOf(now *state.Map, set *state.MirrorSet) (doubts []string) {
+	for _, v := range now.Members(set.Name) {
+		if state.IsAltered(now.Holds(v)) {
+			doubts = append(doubts, fmt.Sprintf("a forced recovery may have changed the copy of %s since its last round", v.Name))
 		}
 	}
-	if names := before.Differing(set); len(names) > 0 {
-		m.warn("", "Warning: `sheep mirror verify` has found differences between the sites in %s.", strings.Join(names, ", "))
+	if names := now.Differing(set); len(names) > 0 {
+		doubts = append(doubts, "`sheep mirror verify` has found differences between the sites in "+strings.Join(names, ", "))
 	}
+	return doubts
+}
+
+// gapsOf says what the standby would lack after a planned move. Like deletionNote, it begins with a
+// space, unless it is empty.
+func gapsOf(now *state.Map, set *state.MirrorSet) (text string) {
+	if names := now.Unmirrored(set); len(names) > 0 {
+		text += fmt.Sprintf(" The other site lacks these VDIs, which have taken the names of members: %s.", strings.Join(names, ", "))
+	}
+	if names := now.Differing(set); len(names) > 0 {
+		text += fmt.Sprintf(" The other site has different data in %s.", strings.Join(names, ", "))
+	}
+	return text
 }
 
 // adviseComparison names the mirror sets that a forced recovery has affected.

@@ -60,6 +60,8 @@ type MirrorStatus struct {
 	Differing []string `json:"differing,omitempty" description:"VDIs whose last comparison with the other site found differences"`
 	Moments   int      `json:"moments,omitempty" description:"how many moments this site's history has"`
 	OtherSite string   `json:"otherSite,omitempty" description:"nodes of the other site, with commas, as this site's service knows them"`
+
+	Unmirrored []string `json:"unmirrored,omitempty" description:"VDIs that are in no set, and have the name of a renamed or deleted member of this one"`
 }
 
 // MirrorReport is what a site's service tells both sites after it has looked at a set. The nodes
@@ -104,6 +106,7 @@ func MirrorStatusOf(m *state.Map, set *state.MirrorSet, news MirrorNews, now tim
 		}
 	}
 	st.Uncopied, st.Differing, st.Moments = append(st.Uncopied, m.Joiners(set)...), m.Differing(set), len(m.Moments(set.Name))
+	st.Unmirrored = m.Unmirrored(set)
 	// A time in the future comes from a wrong clock, and proves nothing. Reports were checked for
 	// that when they arrived. The map's time was not, so it counts only until there is a report.
 	if equal := cmp.Or(news.Equal, set.Equal); !equal.IsZero() && now.Sub(equal) > -ClockSlack {
@@ -154,7 +157,8 @@ func (st *MirrorStatus) LagText() string {
 
 // Facts returns the set as the health model takes it.
 func (st *MirrorStatus) Facts() health.Mirror {
-	return health.Mirror{MirrorSet: &st.MirrorSet, Is: string(st.Condition), Error: st.Error, VDIs: st.VDIs, Uncopied: st.Uncopied, Differing: st.Differing}
+	return health.Mirror{MirrorSet: &st.MirrorSet, Is: string(st.Condition), Error: st.Error, VDIs: st.VDIs, Uncopied: st.Uncopied, Differing: st.Differing,
+		Unmirrored: st.Unmirrored}
 }
 
 // Advice explains a set's condition, and gives the next step. Both are empty if all is well.
@@ -166,6 +170,9 @@ func (st *MirrorStatus) Troubled() bool { return st.Facts().Troubled() }
 // DiffersAdvice is Advice for the VDIs in which a comparison found differences. It holds in any
 // condition.
 func (st *MirrorStatus) DiffersAdvice() (text, next string) { return st.Facts().DiffersAdvice() }
+
+// UnmirroredAdvice is Advice for the VDIs that have replaced members of the set.
+func (st *MirrorStatus) UnmirroredAdvice() (text, next string) { return st.Facts().UnmirroredAdvice() }
 
 // KeptAdvice is Advice for the copies that have left the set.
 func (st *MirrorStatus) KeptAdvice() (text, next string) {

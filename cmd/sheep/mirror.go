@@ -18,12 +18,12 @@ func (s *shell) mirrorCommand() *command {
 		{Command: cli.Command{Name: "status", Usage: "show the mirror sets with their roles and their lag", Flags: withAsk(), Action: s.mirrorStatus},
 			Examples: []string{"sheep mirror status", "sheep mirror status --json"}},
 		{Command: cli.Command{Name: "demote", Usage: "make a set read-only here, and offer its last writes to the other site", Action: s.mirrorDemote,
-			Flags: withAsk(&cli.BoolFlag{Name: "force", Aliases: []string{"f"}, Usage: "do not ask if guests still use the VDIs"})},
+			Flags: withAsk(&cli.BoolFlag{Name: "force", Aliases: []string{"f"}, Usage: "do not ask if guests still use the VDIs, or the other site lacks some data"})},
 			Args: []argument{setArg}, Examples: []string{"sheep mirror demote shop"}},
 		{Command: cli.Command{Name: "promote", Usage: "make this cluster the primary site of a set", Action: s.mirrorPromote, Flags: withAsk(
 			&cli.DurationFlag{Name: "wait", DefaultText: "do not wait", Usage: "wait up to this `TIME` for the last writes of the demoted site"},
 			&cli.StringFlag{Name: "to", Usage: "take all VDIs back to this `MOMENT` of the history; their later data stays as snapshots"},
-			&cli.BoolFlag{Name: "force", Aliases: []string{"f"}, Usage: "continue without the other site; its newest writes may be missing"})},
+			&cli.BoolFlag{Name: "force", Aliases: []string{"f"}, Usage: "continue without the other site, or with copies that differ; data may be missing"})},
 			Args:     []argument{setArg},
 			Examples: []string{"sheep mirror promote shop --wait 10m", "sheep mirror promote shop --force", "sheep mirror promote shop --force --to history-2026-12-26T190000Z"}},
 		s.mirrorKeepCommand(), s.mirrorHistoryCommand(), s.mirrorVerifyCommand(),
@@ -78,7 +78,7 @@ func (s *shell) mirrorStatus(c *cli.Context) error {
 		return err
 	}
 	for _, st := range all.Sets {
-		advice := []func() (string, string){st.Advice, st.YieldedAdvice, st.KeptAdvice}
+		advice := []func() (string, string){st.Advice, st.UnmirroredAdvice, st.YieldedAdvice, st.KeptAdvice}
 		if st.Condition != manage.MirrorDiffers {
 			advice = append(advice, st.DiffersAdvice)
 		}

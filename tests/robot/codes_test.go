@@ -22,6 +22,8 @@ var elsewhere = map[health.Code]string{
 	health.NodeCloned: rare,
 	// It needs a loss of data in one of the few seeds that have a standby.
 	health.MirrorDiffers: "vdi/mirror TestVerifySendsLittleAndFindsOneBlock",
+	// It replaces no mirrored VDI.
+	health.NotMirrored: "vdi/mirror TestReplacedVDIIsReportedAsNotMirrored",
 	// It needs a bad block on all copies, and an older copy that proves nothing.
 	health.BlocksSetAside: "cluster/replica TestR34UnprovedBlocksAreSetAside",
 	// It damages blocks, but no catalog or journal.
