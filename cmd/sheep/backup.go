@@ -112,6 +112,9 @@ func (s *shell) backupRun(c *cli.Context) error {
 			room = archive.RoomRemedy(ctx, t, cl.Map(), err)
 			return err
 		})
+		if err == nil {
+			err = s.checkStandbys(c, cl.Map(), disks)
+		}
 		s.reportOutcome(ctx, cl.Map(), propose, outcomeOf(ctx, c.Args().Slice(), disks, rows, err))
 		if err == nil {
 			err = missing
@@ -224,7 +227,7 @@ func (s *shell) archiveAt(ctx context.Context, c *cli.Context, to string, from *
 // backupDisks backs up one disk after the other, also when some fail.
 func (s *shell) backupDisks(ctx context.Context, st output.Style, run *archive.Run, disks []string) ([]backupRow, error) {
 	rows := []backupRow{}
-	var failed []error
+	var failed, damaged []error
 	begin, written := time.Now(), int64(0)
 	deleted := map[string][]string{}
 	var deletions []string // lines that wait for the progress bar to end
@@ -241,7 +244,11 @@ func (s *shell) backupDisks(ctx context.Context, st output.Style, run *archive.R
 			s.printf("%s\n", deletions[0])
 		}
 	}
+	verifying := &bars{s: s}
+	defer verifying.end()
+	run.Report = verifying.report
 	err := run.Disks(ctx, disks, func(name string, save func() (*archive.Done, error)) {
+		verifying.end()
 		bars := bars{s: s, of: " " + name}
 		run.Report = bars.report
 		done, err := save()
@@ -252,6 +259,9 @@ func (s *shell) backupDisks(ctx context.Context, st output.Style, run *archive.R
 		row := backupRow{Name: name}
 		if done != nil {
 			row.Written, row.Full, row.Backups = done.Bytes, done.Full, done.Points
+		}
+		if done != nil && done.Damage != nil {
+			damaged = append(damaged, fmt.Errorf("%s: %w", name, done.Damage))
 		}
 		if err != nil {
 			row.Error = err.Error()
@@ -281,7 +291,7 @@ func (s *shell) backupDisks(ctx context.Context, st output.Style, run *archive.R
 	if err != nil {
 		failed = append(failed, err)
 	}
-	return rows, inOneLine(failed)
+	return rows, inOneLine(append(failed, damaged...))
 }
 
 // several are errors that are told in one line.

@@ -199,6 +199,9 @@ func (s *shell) restorePlan(ctx context.Context, c *cli.Context, plan *archive.P
 	var unset error
 	if c.Bool("settings") {
 		unset = s.restoreConfig(ctx, plan.Config, to, report.style)
+		if unset == nil && plan.Doubt != nil {
+			unset = errors.New("the restored settings, users and grants may be outdated: review them with `sheep cluster set` and `sheep access list`")
+		}
 	}
 	begin, bar := time.Now(), s.newProgress("restoring", true)
 	failed, err := plan.Restore(ctx, to, archive.RestoreOptions{Jobs: c.Int("jobs"), Now: report.now, Progress: func(done, total int64) { bar.set(done, total) },

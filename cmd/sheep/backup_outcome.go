@@ -9,6 +9,9 @@ import (
 	"strings"
 	"time"
 
+	"github.com/urfave/cli/v2"
+
+	"github.com/sheepdog-go/sheepdog/cluster/manage"
 	"github.com/sheepdog-go/sheepdog/cluster/state"
 	"github.com/sheepdog-go/sheepdog/vdi/backup"
 	"github.com/sheepdog-go/sheepdog/vdi/backup/archive"
@@ -29,6 +32,36 @@ func backupRemedy(err error) string {
 		return "free some space, or keep fewer backups with --keep, which deletes the others permanently"
 	}
 	return ""
+}
+
+// standbyLagMax is how old the data of a mirror's copy may be for its backup to count. It leaves
+// room for a mirror that runs once a day.
+const standbyLagMax = 26 * time.Hour
+
+// checkStandbys fails if a run has backed up copies whose mirror has long stopped. These backups
+// are dated by the run, and would pass for current ones.
+func (s *shell) checkStandbys(c *cli.Context, m *state.Map, disks []string) error {
+	copies := slices.DeleteFunc(slices.Clone(disks), func(name string) bool { return !m.Standby(m.Working(name)) })
+	if len(copies) == 0 {
+		return nil
+	}
+	all, err := request(s, c, "the lag of the mirrors is unknown", (*manage.Client).Mirrors)
+	if err != nil {
+		return err
+	}
+	return staleCopies(all.Sets, copies)
+}
+
+func staleCopies(sets []manage.MirrorStatus, copies []string) error {
+	var stale []error
+	for _, set := range sets {
+		names := slices.DeleteFunc(slices.Clone(set.VDIs), func(name string) bool { return !slices.Contains(copies, name) })
+		if len(names) > 0 && set.Lag != nil && *set.Lag > standbyLagMax.Seconds() {
+			stale = append(stale, fmt.Errorf("the backups of %s hold old data, because mirror set %s has a lag of %s: "+
+				"`sheep mirror status` has the next step", someNames(names), set.Name, set.LagText()))
+		}
+	}
+	return inOneLine(stale)
 }
 
 // outcomeOf describes a run for its cluster. It returns nil if the run was interrupted, or gave way

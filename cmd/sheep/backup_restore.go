@@ -28,6 +28,7 @@ func (s *shell) backupRestoreCommand() *command {
 			"or those that match the names and patterns after the target. Repeat the command to continue after an interruption.", Flags: withAsk(withArchive(
 			&cli.StringFlag{Name: "at", DefaultText: "the newest", Usage: "use the last backup up to `TIME`: '2026-12-20 18:00', '2 hours ago', 2026-12-20, or as `sheep backup list` shows it"},
 			copiesFlag, compressFlag, restoredClassFlag, tryDamagedFlag, bandwidthFlag, nowFlag,
+			&cli.BoolFlag{Name: "force", Aliases: []string{"f"}, Usage: "restore under the name NEW even if that has backups of its own"},
 			&cli.BoolFlag{Name: "all", Usage: "restore all VDIs under their own names; clones share their parent's blocks again"},
 			&cli.BoolFlag{Name: "settings", Usage: "with --all: also restore the cluster's settings, users and grants"},
 			&cli.StringFlag{Name: "cluster", Usage: "with --all: use the backups of the cluster whose ID begins with `ID`, if there are several"},
@@ -73,8 +74,8 @@ func (s *shell) backupRestore(c *cli.Context) error {
 	var h *backup.Head
 	omitted := &omissions{s: s}
 	err = s.withRestore(c, omitted, func(ctx context.Context, from archive.Source, to *backup.Target) (err error) {
-		if fresh != strings.TrimSuffix(name, "/") && hasBackups(from, fresh) {
-			s.backupWarning(fmt.Sprintf("%s gets the data of %s, although it has backups of its own; to restore both VDIs, add --all", fresh, name))
+		if err := s.checkNewName(c, from, to.Client.Map(), name, fresh); err != nil {
+			return err
 		}
 		defer func() {
 			if err == nil && h.Disk == fresh {
@@ -105,6 +106,20 @@ func (s *shell) backupRestore(c *cli.Context) error {
 	}
 	s.printf("Restored %s from the backup of %s taken at %s\n", fresh, name, h.Taken.Local().Format(time.DateTime))
 	return omitted.err()
+}
+
+// checkNewName catches a command that lists two VDIs to restore, and so would give the second one
+// the data of the first. If the cluster has the first one, the command cannot mean to restore it.
+func (s *shell) checkNewName(c *cli.Context, from archive.Source, m *state.Map, name, fresh string) error {
+	if fresh == strings.TrimSuffix(name, "/") || !hasBackups(from, fresh) {
+		return nil
+	}
+	mayMeanBoth := !strings.HasSuffix(name, "/") && m.Working(name) == nil && m.Working(fresh) == nil
+	if mayMeanBoth && !c.Bool("force") {
+		return fmt.Errorf("%s has backups of its own: to restore both VDIs, add --all; to give it the data of %s, add -f", fresh, name)
+	}
+	s.backupWarning(fmt.Sprintf("%s gets the data of %s, although it has backups of its own", fresh, name))
+	return nil
 }
 
 // hasBackups reports whether an archive is known to have a VDI of this name.

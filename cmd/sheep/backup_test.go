@@ -13,6 +13,7 @@ import (
 
 	"github.com/sheepdog-go/sheepdog/cluster/access"
 	"github.com/sheepdog-go/sheepdog/cluster/admin"
+	"github.com/sheepdog-go/sheepdog/cluster/manage"
 	"github.com/sheepdog-go/sheepdog/cluster/wire"
 	"github.com/sheepdog-go/sheepdog/tests/world"
 	"github.com/sheepdog-go/sheepdog/vdi/backup/flow"
@@ -107,4 +108,17 @@ func TestStuckBackupRunEnds(t *testing.T) {
 			t.Fatalf("the next run exits with %d: %s", code, said)
 		}
 	})
+}
+
+func TestBackupOfAStoppedMirrorFails(t *testing.T) {
+	for _, c := range []struct {
+		lag   time.Duration
+		saved string
+		fails bool
+	}{{time.Minute, "db", false}, {25 * time.Hour, "db", false}, {27 * time.Hour, "db", true}, {27 * time.Hour, "web", false}} {
+		sets := []manage.MirrorStatus{{VDIs: []string{"db"}, Lag: new(c.lag.Seconds())}, {VDIs: []string{"web"}}}
+		if err := staleCopies(sets, []string{c.saved}); (err != nil) != c.fails {
+			t.Errorf("%+v: %v", c, err)
+		}
+	}
 }

@@ -24,6 +24,7 @@ import (
 	"github.com/sheepdog-go/sheepdog/internal/cli/cmdline"
 	"github.com/sheepdog-go/sheepdog/internal/durable"
 	"github.com/sheepdog-go/sheepdog/vdi/backup"
+	"github.com/sheepdog-go/sheepdog/vdi/backup/flow"
 )
 
 // `dog cluster snapshot` keeps the snapshots of all VDIs in a directory. Each is a file of `vdi
@@ -205,10 +206,26 @@ func (s *shell) saveOnce(ctx context.Context, cl *client.Client, dir string, v, 
 		return "", err
 	}
 	file = fmt.Sprintf("%x.backup", sha256.Sum256(head))
-	if _, err = os.Stat(filepath.Join(dir, file)); errors.Is(err, fs.ErrNotExist) {
+	if err = dropIfDamaged(ctx, filepath.Join(dir, file)); errors.Is(err, fs.ErrNotExist) {
 		err = s.saveFile(ctx, src, filepath.Join(dir, file))
 	}
 	return file, err
+}
+
+// dropIfDamaged verifies a file that saves share. It returns fs.ErrNotExist if the file has to be
+// written, which also repairs the earlier saves.
+func dropIfDamaged(ctx context.Context, file string) error {
+	f, err := os.Open(file)
+	if err != nil {
+		return err
+	}
+	defer f.Close()
+	unix.Fadvise(int(f.Fd()), 0, 0, unix.FADV_DONTNEED) // so that it is read from the drive
+	_, err = backup.Check(flow.Reader(ctx, f))
+	if errors.Is(err, backup.ErrDamaged) || errors.Is(err, backup.ErrCut) || errors.Is(err, backup.ErrNoBackup) {
+		return cmp.Or(os.Remove(file), fs.ErrNotExist)
+	}
+	return err
 }
 
 // loadCluster only adds VDIs, whereas the original erased the cluster first.
