@@ -44,8 +44,8 @@ func (k *Keeper) noteChange(ref state.Ref, c *claim, begins bool) {
 // guarded says that another client's change overtakes the guest.
 func (c *claim) guarded() bool { return c.Refused || c.Second }
 
-// boot notes whether a new guest has found another client at its VDI. It is not refused yet, because
-// both may only read, as from a common backing store.
+// boot notes whether a new guest has found another client at its VDI. It is not refused yet,
+// because both may only read, as from a common backing store.
 func (k *Keeper) boot(c *claim, d *vdi.Device) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
