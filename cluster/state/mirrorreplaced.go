@@ -5,9 +5,9 @@ import (
 	"strings"
 )
 
-// A set follows its VDIs through renames. So a VDI that replaces a member under its name, as a clone
-// of an older snapshot does, is not mirrored. This file finds such VDIs. It only reads the map:
-// whoever may set an attribute must not be able to send another VDI to the other site.
+// A set follows its VDIs through renames. So a VDI that replaces a member under its name, as a
+// clone of an older snapshot does, is not mirrored. This file finds such VDIs. They do not join the
+// set, because the right to set an attribute must not send another VDI to the other site.
 
 const (
 	// formerNamesAttribute lists the names from which a member was renamed, separated by slashes.

@@ -13,9 +13,9 @@ import (
 )
 
 // A drive can corrupt a file without changing its size or time. So a run to a directory first reads
-// a share of its VDIs' backups (B14). Each file has a fixed moment in every scrubPeriod, and is read
-// by the first run after it. The time of a VDI's last backup thus tells what has been read, and an
-// interrupted run omits nothing.
+// a share of its VDIs' backups (B14). Each file has a fixed moment in every scrubPeriod, and is
+// read by the first run after it. The time of a VDI's last backup thus tells what has been read,
+// and an interrupted run omits nothing.
 const (
 	scrubPeriod = 30 * 24 * time.Hour
 	// scrubAllBytes is the size up to which every run reads all files.
