@@ -77,10 +77,13 @@ func mayStandIn(c *cli.Context, config nodes.Config) bool {
 		!slices.ContainsFunc(ownNodeCommands, func(name string) bool { return strings.Contains(c.Command.HelpName, " "+name) })
 }
 
+// chooseNode asks the name server. Tests with simulated hosts replace it.
+var chooseNode = nodes.Choose
+
 // chooseOf returns addr, or one node's address if addr is a name of several. The command then stays
 // with that one.
 func chooseOf(c *cli.Context, addr string) (string, error) {
-	chosen, err := nodes.Choose(c.Context, []string{addr})
+	chosen, err := chooseNode(c.Context, []string{addr})
 	if err == nil && chosen != addr {
 		err = c.Set("address", chosen)
 	}

@@ -72,6 +72,14 @@ func TestCommentNamesNoNewArchive(t *testing.T) {
 	}
 }
 
+// simulateHosts keeps the names of a world's hosts from the name server, and lets the test replace
+// commandNetwork.
+func simulateHosts(t *testing.T) {
+	network, choose := commandNetwork, chooseNode
+	t.Cleanup(func() { commandNetwork, chooseNode = network, choose })
+	chooseNode = func(_ context.Context, addrs []string) (string, error) { return addrs[0], nil }
+}
+
 // TestStuckBackupRunEnds: the reads of one run get no answer. It must not keep the archive from the
 // next run.
 func TestStuckBackupRunEnds(t *testing.T) {
@@ -82,8 +90,8 @@ func TestStuckBackupRunEnds(t *testing.T) {
 		}
 		return world.Arrives
 	}
-	archive, real := t.TempDir(), commandNetwork
-	defer func() { commandNetwork = real }()
+	archive := t.TempDir()
+	simulateHosts(t)
 	world.Run(t, world.Options{Nodes: 1, Groups: 1, Intercept: loseReads}, func(t *testing.T, w *world.World) {
 		commandNetwork = func(*access.Token) wire.Network { return w.Network("operator") }
 		w.Create("db", 4<<20)

@@ -16,8 +16,8 @@ import (
 )
 
 func TestATenantBacksUpWithoutWarnings(t *testing.T) {
-	archive, real := t.TempDir(), commandNetwork
-	defer func() { commandNetwork = real }()
+	archive := t.TempDir()
+	simulateHosts(t)
 	world.Run(t, world.Options{Nodes: 1, Groups: 1, Secure: true, Tenant: "acme"}, func(t *testing.T, w *world.World) {
 		node := w.Machine(0)
 		user, err := node.Admin().CreateUser(w.Ctx, manage.CreateUserRequest{User: "ann", Tenant: "acme"})
