@@ -190,13 +190,20 @@ func TestBrokenOffRunsGoOn(t *testing.T) {
 		for end, more := 1, true; more; end++ {
 			b.touch(byte(end))
 			ctx, cancel := context.WithCancel(b.w.Ctx)
-			at := 0
+			at, scrubbed := 0, false
 			step := func() {
 				if at++; at == end {
 					cancel()
 				}
 			}
-			r := archive.Run{Client: b.w.Machine(0).Gateway(), To: d, Report: func(string, uint64, uint64) { step() },
+			report := func(what string, _, _ uint64) {
+				// The scrub counts as one step, because it reads one more file after each try.
+				if !scrubbed || !strings.HasPrefix(what, "verifying") {
+					step()
+				}
+				scrubbed = scrubbed || strings.HasPrefix(what, "verifying")
+			}
+			r := archive.Run{Client: b.w.Machine(0).Gateway(), To: d, Report: report,
 				Propose: func(ctx context.Context, cmd *state.Command) (state.Result, error) {
 					step()
 					return b.propose(ctx, cmd)
