@@ -180,10 +180,10 @@ func TestRecordedDamageIsNotFinal(t *testing.T) {
 // TestDamageFoundWhileRunsContinue: a check takes long, and does not know the backups since.
 func TestDamageFoundWhileRunsContinue(t *testing.T) {
 	withDamageSites(t, func(s *damageSite) {
-		s.flip()
 		checking := s.open()
 		s.run()
 		s.run()
+		s.flip() // only now, because a run to a small directory would find it
 		if broken, err := checking.Check(s.w.Ctx, "vm", archive.Part{}, func(*archive.Point) {}); len(broken) == 0 || err != nil {
 			s.Fatal(broken, err)
 		}

@@ -84,13 +84,15 @@ func oldestOfRuns(m *state.Map) iter.Seq[*state.VDI] {
 	return maps.Values(oldest)
 }
 
-// saved reports whether a run has backed s up: the cluster has recorded that, or the run has
-// deleted the snapshot of the backup last. The cluster has no record for a deleted VDI, or for a
-// tenant's own run.
+// saved reports whether a run has backed s up. The cluster records that, but not for a deleted VDI
+// or a tenant's own runs. Then it counts that a run has deleted the snapshot of the backup last.
 func (l lacking) saved(s *state.VDI, last *backup.Head) bool {
 	work := l.m.Working(homeOf(s))
-	replaced := backup.Identity(l.m, s) == last.VDI && idIn(s.Tag) == idIn(last.Tag)
-	return replaced || work == nil || !s.Frozen.After(work.LastBackup)
+	if work == nil || !s.Frozen.After(work.LastBackup) {
+		return true
+	}
+	unrecorded := work.LastBackup.Before(last.Taken)
+	return unrecorded && backup.Identity(l.m, s) == last.VDI && idIn(s.Tag) == idIn(last.Tag)
 }
 
 // confirm fails if a command has chosen the newest backup of a folder, and the cluster has made a
