@@ -3,6 +3,7 @@ package trust
 import (
 	"context"
 	"crypto"
+	"fmt"
 	"net"
 	"net/netip"
 	"os"
@@ -11,6 +12,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/sheepdog-go/sheepdog/cluster/wire"
+	"github.com/sheepdog-go/sheepdog/internal/procfs"
 )
 
 // claimName names an abstract unix socket. A process listens on it to say that a key is its own.
@@ -18,29 +20,39 @@ import (
 func claimName(pub crypto.PublicKey) string { return "@sheepdog/" + Fingerprint(pub) }
 
 // claimedByRoot says whether root, or this process's user, claims a key from outside a container.
-// Both can read the node's keys anyway.
-func claimedByRoot(pub crypto.PublicKey) bool {
+// Both can read the node's keys anyway. pid is the process that has made the claim.
+func claimedByRoot(pub crypto.PublicKey) (pid int, ok bool) {
 	fd, err := unix.Socket(unix.AF_UNIX, unix.SOCK_STREAM|unix.SOCK_CLOEXEC|unix.SOCK_NONBLOCK, 0)
 	if err != nil {
-		return false
+		return 0, false
 	}
 	defer unix.Close(fd)
 	if unix.Connect(fd, &unix.SockaddrUnix{Name: claimName(pub)}) != nil {
-		return false
+		return 0, false
 	}
 	cred, err := unix.GetsockoptUcred(fd, unix.SOL_SOCKET, unix.SO_PEERCRED)
-	return err == nil && rootOrUs(int(cred.Uid)) && OnHost(int(cred.Pid))
+	if err != nil {
+		return 0, false
+	}
+	return int(cred.Pid), rootOrUs(int(cred.Uid)) && OnHost(int(cred.Pid))
 }
 
 // asksAsRoot says whether the other end of an exchange may have root's certificate. The claim rules
 // out a relay. It names its process only by an id, which another process may have by now, so the
 // connection must be root's too, if the kernel reports that.
 func asksAsRoot(x *exchange) bool {
-	if !claimedByRoot(x.peer.PublicKey) {
+	pid, claimed := claimedByRoot(x.peer.PublicKey)
+	if !claimed {
 		return false
 	}
 	tcp, ok := beneath[*net.TCPConn](x.TLSConn)
-	return !ok || privileged(tcp) || !KernelNamesOwners(tcp.LocalAddr().String())
+	return !ok || privilegedAs(tcp, pid) || privileged(tcp) || !KernelNamesOwners(tcp.LocalAddr().String())
+}
+
+// privilegedAs is privileged for a peer that is likely to be the process pid. It needs no search.
+func privilegedAs(tcp *net.TCPConn, pid int) bool {
+	s, ok := connectedSocket(tcp.RemoteAddr(), tcp.LocalAddr())
+	return ok && rootOrUs(s.uid) && procfs.Holds(pid, fmt.Sprint(s.inode)) && OnHost(pid)
 }
 
 func rootOrUs(uid int) bool { return uid == 0 || uid == os.Geteuid() }

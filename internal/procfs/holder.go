@@ -2,21 +2,36 @@
 package procfs
 
 import (
+	"bytes"
+	"iter"
 	"os"
+	"path/filepath"
 	"slices"
 	"strconv"
 	"strings"
 )
 
-// firstFiles is how many files of each process are looked at before any process is searched fully.
-// A client has few open files, and a new socket gets the lowest free number. A node or a database
-// may have a hundred thousand.
-const firstFiles = 256
+const (
+	// firstFiles is how many files of each process are looked at before any process is searched
+	// fully. A client has few open files, and a new socket gets the lowest free number. A node or a
+	// database may have a hundred thousand.
+	firstFiles = 256
+	// firstOwnFiles is the same for the programs of this project, which make most connections.
+	firstOwnFiles = 4096
+	// newProcesses is how many of the newest processes are looked at before those programs.
+	newProcesses = 32
+)
 
 // Holder returns a process that has the socket with an inode open, or 0 if it sees none. It does
 // not search the process skip, which may be 0.
 func Holder(inode string, skip int) int {
 	return (&socketSearch{proc: "/proc", link: "socket:[" + inode + "]", skip: skip}).holder()
+}
+
+// Holds reports whether the socket with an inode is among the first files of a process.
+func Holds(pid int, inode string) bool {
+	s := &socketSearch{proc: "/proc", link: "socket:[" + inode + "]"}
+	return s.find(pid, s.files(pid, firstFiles)) != ""
 }
 
 // Processes lists the processes that this one can see, the newest first.
@@ -35,12 +50,12 @@ type socketSearch struct {
 // a child between fork and exec does not pass for its parent.
 func (s *socketSearch) holder() int {
 	var large []int
-	for _, pid := range s.newestFirst() {
-		fds := s.files(pid, firstFiles)
+	for pid, limit := range s.likeliestFirst() {
+		fds := s.files(pid, limit)
 		if fd := s.find(pid, fds); fd != "" {
 			return s.ancestor(pid, fd)
 		}
-		if len(fds) == firstFiles {
+		if len(fds) == limit {
 			large = append(large, pid)
 		}
 	}
@@ -55,6 +70,37 @@ func (s *socketSearch) holder() int {
 	return 0
 }
 
+// likeliestFirst yields each process, and how many of its files to look at first.
+func (s *socketSearch) likeliestFirst() iter.Seq2[int, int] {
+	return func(yield func(pid, files int) bool) {
+		var others []int
+		for i, pid := range s.newestFirst() {
+			files := firstFiles
+			if s.runsOwnProgram(pid) {
+				files = firstOwnFiles
+			} else if i >= newProcesses {
+				others = append(others, pid)
+				continue
+			}
+			if !yield(pid, files) {
+				return
+			}
+		}
+		for _, pid := range others {
+			if !yield(pid, firstFiles) {
+				return
+			}
+		}
+	}
+}
+
+// runsOwnProgram only orders the search: anybody can give a program that name.
+func (s *socketSearch) runsOwnProgram(pid int) bool {
+	program, _ := os.Readlink(s.path(pid, "exe"))
+	return strings.HasPrefix(filepath.Base(program), "sheep")
+}
+
+// newestFirst begins with the id that the kernel has given last, because ids wrap around.
 func (s *socketSearch) newestFirst() (pids []int) {
 	for _, name := range namesIn(s.proc, -1) {
 		if pid, err := strconv.Atoi(name); err == nil && pid != s.skip {
@@ -62,6 +108,10 @@ func (s *socketSearch) newestFirst() (pids []int) {
 		}
 	}
 	slices.Sort(pids)
+	load, _ := os.ReadFile(s.proc + "/loadavg") // that id is its last field
+	last, _ := strconv.Atoi(strings.TrimSpace(string(load[bytes.LastIndexByte(load, ' ')+1:])))
+	wrap, _ := slices.BinarySearch(pids, last+1)
+	pids = slices.Concat(pids[wrap:], pids[:wrap])
 	slices.Reverse(pids)
 	return pids
 }

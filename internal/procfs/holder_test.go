@@ -8,22 +8,43 @@ import (
 	"testing"
 )
 
+// addProcess adds a process that has so many files, and then the socket with its own number.
+func addProcess(t *testing.T, proc string, pid int, program string, files int) {
+	dir := filepath.Join(proc, fmt.Sprint(pid), "fd")
+	if err := os.MkdirAll(dir, 0o700); err != nil {
+		t.Fatal(err)
+	}
+	os.Symlink(program, filepath.Join(dir, "../exe"))
+	for fd := range files {
+		os.Symlink("/a/file", filepath.Join(dir, fmt.Sprint(fd)))
+	}
+	os.Symlink(fmt.Sprintf("socket:[%d]", pid), filepath.Join(dir, fmt.Sprint(files)))
+}
+
+func TestSearchPassesOverACrowd(t *testing.T) {
+	const crowd, node, client, guest = 500, 10, 20, 30_000
+	proc := t.TempDir()
+	for pid := range crowd {
+		addProcess(t, proc, 1000+pid, "/bin/sleep", 1)
+	}
+	addProcess(t, proc, node, "/usr/bin/sheep (deleted)", firstFiles+1)
+	addProcess(t, proc, client, "/usr/sbin/nbd-client", 1)
+	addProcess(t, proc, guest, "/usr/bin/kvm", 1)
+	os.WriteFile(proc+"/loadavg", fmt.Appendf(nil, "0.10 0.20 0.30 1/600 %d\n", client), 0o600)
+	const all = 2*(crowd+2) + firstFiles + 2
+	for pid, lookedMax := range map[int]int{client: 2, node: all - crowd, guest: all, 1000: all} {
+		s := &socketSearch{proc: proc, link: fmt.Sprintf("socket:[%d]", pid)}
+		if got := s.holder(); got != pid || s.looked > lookedMax {
+			t.Errorf("socket of process %d: found %d, after %d files", pid, got, s.looked)
+		}
+	}
+}
+
 func TestSearchPassesOverLargeProcesses(t *testing.T) {
 	proc := t.TempDir()
-	// process has so many files, and then the socket with its own number.
-	process := func(pid, files int) {
-		dir := filepath.Join(proc, fmt.Sprint(pid), "fd")
-		if err := os.MkdirAll(dir, 0o700); err != nil {
-			t.Fatal(err)
-		}
-		for fd := range files {
-			os.Symlink("/a/file", filepath.Join(dir, fmt.Sprint(fd)))
-		}
-		os.Symlink(fmt.Sprintf("socket:[%d]", pid), filepath.Join(dir, fmt.Sprint(files)))
-	}
-	process(1, 3)
-	process(20, 4*firstFiles)
-	process(300, 3)
+	addProcess(t, proc, 1, "/sbin/init", 3)
+	addProcess(t, proc, 20, "/usr/bin/postgres", 4*firstFiles)
+	addProcess(t, proc, 300, "/usr/bin/kvm", 3)
 	for _, c := range []struct{ socket, skip, want, lookedMax int }{
 		{300, 0, 300, 4},
 		{1, 0, 1, firstFiles + 8},
