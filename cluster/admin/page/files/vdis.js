@@ -123,11 +123,11 @@ export const vdiActions = {
       fields: [element("div", { className: "fields" }, ...rows.map((row) => field(row.key, row.control, row.help)))],
       wide: true,
       submit: "Save",
-      async run() {
+      async run(force) {
         // Only what was edited, so that another person's changes stay.
         const edited = rows.map((row) => [row.key, row.control.value.trim()]).filter(([key, value]) => value !== (before[key] ?? ""));
         if (edited.length === 0) return "";
-        await call("POST", route`vdis/${name}/settings`, { body: { settings: Object.fromEntries(edited) } });
+        await call("POST", route`vdis/${name}/settings`, { body: { settings: Object.fromEntries(edited) }, force });
         return `Saved the settings of ${name}.`;
       },
     });
