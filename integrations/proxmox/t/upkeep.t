@@ -89,6 +89,7 @@ subtest 'changes' => sub {
     $scfg->{'sheepdog-snapshots'} = '2 daily';
     status();
     is_deeply(settings($first), { %all, snapshots => '2 daily' }, 'a new rule, and a repair');
+    like($_, qr/ -f /, 'it may delete snapshots') for grep { /snapshots=2 daily/ } @commands;
     {
         delete local $scfg->@{qw(sheepdog-snapshots sheepdog-mirror)};
         is_deeply(status(), ['list'], 'a storage without the options leaves the settings');

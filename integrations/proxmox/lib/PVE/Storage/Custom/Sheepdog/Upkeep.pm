@@ -111,7 +111,12 @@ my sub attribute_commands($row, %attributes) {
 my sub setting_steps($scfg, $info, $row, $mirrored) {
     my %changes = setting_changes($scfg, $row, $mirrored);
     delete @changes{ grep { obstacle($info, $_) } keys %changes };
-    my %steps = map { $_ => [['vdi set', $row->{name}, "$_=$changes{$_}"]] } keys %changes;
+
+    # A shorter rule deletes snapshots. Nobody can confirm that here: the changed option does.
+    my %force = $row->{settings}{snapshots} && $changes{snapshots} ? (snapshots => ['-f']) : ();
+    my %steps = map {
+        $_ => [['vdi set', ($force{$_} // [])->@*, $row->{name}, "$_=$changes{$_}"]]
+    } keys %changes;
 
     # The rule is recorded after it was set. If that is cut short, the next call records it.
     my $rule = $changes{snapshots} // $row->{settings}{snapshots} // '';
