@@ -63,12 +63,17 @@ func Listener(nc net.Conn) (uid int, privileged, found bool) {
 	return s.uid, found && rootOrUs(s.uid) && s.onHost(), found
 }
 
-// serverSocket finds the accepted end of a connection, or else the listener that will accept it.
+// serverSocket finds the listener of a connection. It is among a node's first files, whereas the
+// accepted end may be any of a hundred thousand. That end counts if the listener has gone, or has
+// been replaced by one of another user or cgroup.
 func serverSocket(server, client netip.AddrPort) (socket, bool) {
-	if s, ok := findSocket(server, client); ok && s.inode != 0 {
-		return s, true
+	listener, listens := findSocket(server, netip.AddrPortFrom(client.Addr(), 0))
+	end, ok := findSocket(server, client)
+	sameOwner := listens && end.uid == listener.uid && end.cgroup == listener.cgroup
+	if ok && end.inode != 0 && !sameOwner {
+		return end, true
 	}
-	return findSocket(server, netip.AddrPortFrom(client.Addr(), 0))
+	return listener, listens
 }
 
 // strangerError is no refusal by the cluster, so clients go on to other nodes.

@@ -4,6 +4,7 @@ package procfs
 import (
 	"bytes"
 	"iter"
+	"math"
 	"os"
 	"path/filepath"
 	"slices"
@@ -31,7 +32,8 @@ func Holder(inode string, skip int) int {
 // Holds reports whether the socket with an inode is among the first files of a process.
 func Holds(pid int, inode string) bool {
 	s := &socketSearch{proc: "/proc", link: "socket:[" + inode + "]"}
-	return s.find(pid, s.files(pid, firstFiles)) != ""
+	fd, _ := s.search(pid, firstFiles)
+	return fd != ""
 }
 
 // Processes lists the processes that this one can see, the newest first.
@@ -51,11 +53,11 @@ type socketSearch struct {
 func (s *socketSearch) holder() int {
 	var large []int
 	for pid, limit := range s.likeliestFirst() {
-		fds := s.files(pid, limit)
-		if fd := s.find(pid, fds); fd != "" {
+		fd, more := s.search(pid, limit)
+		if fd != "" {
 			return s.ancestor(pid, fd)
 		}
-		if len(fds) == limit {
+		if more {
 			large = append(large, pid)
 		}
 	}
@@ -63,7 +65,7 @@ func (s *socketSearch) holder() int {
 		large = append(slices.Delete(large, i, i+1), os.Getpid())
 	}
 	for _, pid := range large {
-		if fd := s.find(pid, s.files(pid, -1)); fd != "" {
+		if fd, _ := s.search(pid, math.MaxInt); fd != "" {
 			return s.ancestor(pid, fd)
 		}
 	}
@@ -102,7 +104,13 @@ func (s *socketSearch) runsOwnProgram(pid int) bool {
 
 // newestFirst begins with the id that the kernel has given last, because ids wrap around.
 func (s *socketSearch) newestFirst() (pids []int) {
-	for _, name := range namesIn(s.proc, -1) {
+	dir, err := os.Open(s.proc)
+	if err != nil {
+		return nil
+	}
+	defer dir.Close()
+	names, _ := dir.Readdirnames(-1)
+	for _, name := range names {
 		if pid, err := strconv.Atoi(name); err == nil && pid != s.skip {
 			pids = append(pids, pid)
 		}
@@ -120,18 +128,19 @@ func (s *socketSearch) path(pid int, name string) string {
 	return s.proc + "/" + strconv.Itoa(pid) + "/" + name
 }
 
-func (s *socketSearch) files(pid, limit int) []string { return namesIn(s.path(pid, "fd"), limit) }
-
-// namesIn lists up to limit entries of a directory, or all if limit is negative. A process may have
-// ended or be another user's, so an error gives none.
-func namesIn(path string, limit int) []string {
-	dir, err := os.Open(path)
+// search looks for the socket among the first files of a process, and lists no more of them than it
+// must. A process may have ended or be another user's, so an error counts as the last file.
+func (s *socketSearch) search(pid, limit int) (fd string, more bool) {
+	dir, err := os.Open(s.path(pid, "fd"))
 	if err != nil {
-		return nil
+		return "", false
 	}
 	defer dir.Close()
-	names, _ := dir.Readdirnames(limit)
-	return names
+	for more = true; fd == "" && more && limit > 0; limit -= firstFiles {
+		fds, _ := dir.Readdirnames(firstFiles)
+		fd, more = s.find(pid, fds), len(fds) == firstFiles
+	}
+	return fd, more
 }
 
 // find returns the one of a process's descriptors that is the socket, or "".
@@ -157,7 +166,7 @@ func (s *socketSearch) ancestor(pid int, fd string) int {
 		}
 		parent, _ := strconv.Atoi(fields[1])
 		if s.find(parent, []string{fd}) == "" { // a child may have moved it to another number
-			if fd = s.find(parent, s.files(parent, firstFiles)); fd == "" {
+			if fd, _ = s.search(parent, firstFiles); fd == "" {
 				return pid
 			}
 		}
