@@ -48,7 +48,7 @@ func (m *Manager) checkOtherDrives(ctx context.Context, now *state.Map, id state
 			return err
 		}
 		if again {
-			return Refuse(syscall.EBUSY, ShardsNeeded, "%s; repair that drive, or restart its node", driveFaultText(now, nodes[i]))
+			return Refuse(syscall.EBUSY, "", "%s; repair that drive, or restart its node", driveFaultText(now, nodes[i]))
 		}
 		if err := wait.Sleep(ctx, driveNewsWait); err != nil {
 			return err
