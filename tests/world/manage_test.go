@@ -89,7 +89,7 @@ func TestShorterRuleAsks(t *testing.T) {
 		w.setRule("alpha", "24 hourly", "")
 		w.Until(2*time.Hour, "the rule has two snapshots", func() bool { time.Sleep(time.Minute); return len(w.Map().Snapshots("alpha")) == 2 })
 		no := errors.New("no")
-		a := w.Machine(1).Admin().Observed(manage.Observer{Confirm: func(manage.Notice) error { return no }})
+		a := w.Machine(0).Admin().Observed(manage.Observer{Confirm: func(manage.Notice) error { return no }})
 		for rule, want := range map[string]error{"1 hourly": no, "48 hourly": nil} {
 			_, err := a.ConfigureVDI(w.Ctx, manage.SettingsRequest{Name: "alpha", Settings: map[string]string{"snapshots": rule}})
 			if !errors.Is(err, want) {
