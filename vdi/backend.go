@@ -172,7 +172,7 @@ func (b *Backend) OpenBy(ctx context.Context, export string,
 	if hasOneWriter(info, v) {
 		client := clientOf(ctx)
 		info.MultiConn = client != ""
-		dev.seat = b.writers.sit(v.Ref(), client, peer)
+		dev.seat = b.writers.sit(v.Ref(), client, peer, dev)
 	}
 	context.AfterFunc(ctx, func() {
 		dev.gone.Store(true)

@@ -30,7 +30,7 @@ func (b *Backend) ReserveRef(ref state.Ref, name string) *Reservation {
 
 // watch seats a client that does not write now, and that learns when another one does.
 func (w *writers) watch(ref state.Ref, name string) *seat {
-	s := w.sit(ref, name, nbd.Peer{})
+	s := w.sit(ref, name, nbd.Peer{}, nil)
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	if len(s.u.seats) == 1 { // otherwise it shares the place of a connected client

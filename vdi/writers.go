@@ -35,7 +35,8 @@ import (
 // change by another client refuses it permanently, even before its own first change.
 //
 // A connection whose program is unknown is a client of its own. If that program reconnects while
-// its old connection lingers, it waits until nbd.Peer.Check has ended the old one.
+// its old connection lingers, it waits until nbd.Peer.Check has ended the old one. It also waits
+// while the old one has requests under way, since the end of a connection arrives behind those.
 type writers struct {
 	c       *client.Client
 	mu      sync.Mutex // guards what follows, and the fields of disks and users
@@ -90,7 +91,8 @@ type seat struct {
 	w    *writers
 	u    *user
 	peer nbd.Peer
-	left bool // guarded by writers.mu
+	dev  *Device // nil for a Reservation
+	left bool    // guarded by writers.mu
 
 	reporting sync.Mutex             // keeps reports in order; it comes before writers.mu
 	report    func(begins bool) bool // Device.OnChange
@@ -106,7 +108,7 @@ func (e *takenError) Error() string { return e.text }
 func (e *takenError) Is(target error) bool { return target == syscall.ENOSPC }
 
 // sit counts one more connection of a client to a disk. client is "" for an unknown program.
-func (w *writers) sit(ref state.Ref, client string, peer nbd.Peer) *seat {
+func (w *writers) sit(ref state.Ref, client string, peer nbd.Peer, dev *Device) *seat {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	unknown := client == ""
@@ -128,7 +130,7 @@ func (w *writers) sit(ref state.Ref, client string, peer nbd.Peer) *seat {
 		u = &user{name: client, unknown: unknown, disk: disk, seats: make(map[*seat]bool)}
 		disk.users[client] = u
 	}
-	s := &seat{w: w, u: u, peer: peer}
+	s := &seat{w: w, u: u, peer: peer, dev: dev}
 	u.seats[s] = true
 	return s
 }
@@ -289,9 +291,32 @@ func (u *user) taken() error {
 const connectionsAdvice = "the server cannot see their processes: if they are one program, give it one connection, " +
 	"or a socket of `sheep-nbd` on its own host"
 
+// possiblePredecessor returns the writer's device if that may be an earlier connection of u's
+// program: both programs are unknown, and have the same address.
+func (w *writers) possiblePredecessor(u *user) *Device {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	if writer := u.disk.writer; u.unknown && writer != nil && writer.unknown {
+		for old := range writer.seats {
+			for own := range u.seats {
+				if old.peer.Client() == own.peer.Client() {
+					return old.dev
+				}
+			}
+		}
+	}
+	return nil
+}
+
 // refuse ends a client's waiting.
 func (w *writers) refuse(u *user) {
+	old := w.possiblePredecessor(u)
+	oldIsBusy := old != nil && len(old.Waiting()) > 0
 	w.mu.Lock()
+	if u.held != nil && oldIsBusy {
+		u.since = time.Now()
+		u.timer.Reset(writerWait)
+	}
 	if u.held == nil || time.Since(u.since) < writerWait { // it waits no more, or anew
 		w.mu.Unlock()
 		return

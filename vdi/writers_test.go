@@ -132,6 +132,34 @@ func TestTwoProgramsOfOneHostAreTwoWriters(t *testing.T) {
 	})
 }
 
+// TestReconnectDuringAnOutageWaits: the node learns of the end of the old connection only when its
+// writes are done. A program on another host is refused as ever.
+func TestReconnectDuringAnOutageWaits(t *testing.T) {
+	oneNode(t, func(w writersWorld) {
+		old, again, other := w.attach("host", "vm"), w.attach("host", "vm"), w.attach("other", "vm")
+		w.changes(old)
+		w.Machine(1).Kill()
+		w.Machine(2).Kill()
+		go func() {
+			w.change(old, wire.KindWrite)
+			old.Close()
+		}()
+		time.Sleep(time.Second)
+		written := make(chan error)
+		go func() {
+			_, err := w.change(again, wire.KindWrite)
+			written <- err
+		}()
+		w.refused(other, wire.KindWrite, 10*time.Second)
+		time.Sleep(15 * time.Second)
+		w.Machine(1).Start()
+		w.Machine(2).Start()
+		if err := <-written; err != nil {
+			w.t.Errorf("the write on the new connection: %v", err)
+		}
+	})
+}
+
 // TestReaderKeepsNobodyFromWriting: a program that only reads may stay for as long as it likes.
 func TestReaderKeepsNobodyFromWriting(t *testing.T) {
 	oneNode(t, func(w writersWorld) {
