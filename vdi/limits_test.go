@@ -21,6 +21,7 @@ func TestLimits(t *testing.T) {
 			w.Pass(100 * time.Millisecond)
 		}
 		set(map[string]string{"iops": "100", "burst": "1s"})
+		w.Propose(&state.Command{SetShared: &state.SetShared{Name: "vm", Shared: true}}) // both connections write
 		guests := []*world.NBD{w.attach("guest", "vm"), w.attach("guest", "vm")}
 		var done atomic.Int64
 		var wg sync.WaitGroup
