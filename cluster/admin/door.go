@@ -2,11 +2,20 @@ package admin
 
 import (
 	"io/fs"
+	"net"
 	"net/http"
 	"strings"
 
 	"github.com/sheepdog-go/sheepdog/cluster/manage"
 )
+
+// Door decides who may use a private node without credentials.
+type Door interface {
+	// Shut reports whether strangers are refused at the moment.
+	Shut() bool
+	// Admit returns nil if the peer of a connection is no stranger.
+	Admit(peer, local net.Addr) error
+}
 
 // doorKey has, in a request's context, a function that returns the door's verdict.
 type doorKey struct{}
@@ -33,7 +42,7 @@ func (s *Server) behindDoor(next http.Handler) http.Handler {
 // checkDoor also refuses a web page in an admitted user's browser. The page's site can point its
 // own name at this node (DNS rebinding), and the page could then read the answers.
 func (s *Server) checkDoor(r *http.Request) error {
-	if !s.door.Shut() || identityOf(r).TLS {
+	if s.door == nil || !s.door.Shut() || identityOf(r).TLS {
 		return nil
 	}
 	if err := r.Context().Value(doorKey{}).(func() error)(); err != nil {

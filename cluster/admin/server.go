@@ -19,7 +19,6 @@ import (
 	"github.com/sheepdog-go/sheepdog/cluster/access"
 	"github.com/sheepdog-go/sheepdog/cluster/admin/doctor"
 	"github.com/sheepdog-go/sheepdog/cluster/admin/traffic"
-	"github.com/sheepdog-go/sheepdog/cluster/door"
 	"github.com/sheepdog-go/sheepdog/cluster/health"
 	"github.com/sheepdog-go/sheepdog/cluster/manage"
 	"github.com/sheepdog-go/sheepdog/cluster/monitor"
@@ -86,7 +85,7 @@ type Server struct {
 	log  *slog.Logger
 	http *http.Server
 	gate *access.Gate
-	door *door.Door
+	door Door
 	dial func(addr string) *Client // to other nodes
 
 	connections *connlimit.Table
@@ -117,7 +116,7 @@ type Config struct {
 	Traffic  *traffic.Table   // where the node counts its clients' requests; an empty one
 	Page     Page             // serves / and /page/; the list of routes
 	Gate     *access.Gate     // checks rights; none, and everybody may do everything
-	Door     *door.Door       // refuses strangers in an open cluster; none. It needs Gate
+	Door     Door             // refuses strangers in an open cluster; none. It needs Gate
 	Data     manage.DataMover // preallocates, copies and shrinks VDIs; none, and these fail
 	Features Features         // of the node; none
 
