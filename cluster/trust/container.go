@@ -117,11 +117,12 @@ func (s socket) onHost() bool {
 	})
 }
 
-// cgroupMount is where the cgroups of version 2 are mounted; "": nowhere.
+// cgroupMount is where the cgroups of version 2 are mounted; "": nowhere. A mount does not count if
+// the paths in /proc do not fit it, as after nsenter into a system without its cgroup namespace.
 func cgroupMount() string {
 	for _, dir := range []string{"/sys/fs/cgroup", "/sys/fs/cgroup/unified"} {
 		var fs unix.Statfs_t
-		if unix.Statfs(dir, &fs) == nil && fs.Type == unix.CGROUP2_SUPER_MAGIC {
+		if unix.Statfs(dir+processOf(1).line("cgroup", "0::"), &fs) == nil && fs.Type == unix.CGROUP2_SUPER_MAGIC {
 			return dir
 		}
 	}
