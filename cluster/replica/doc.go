@@ -32,7 +32,7 @@
 // No goroutine belongs to a write. Whichever goroutine brings a request or a message takes the
 // group's lock, moves the write one stage on, and leaves the I/O in a wire.Batch. It ends the batch
 // when it has no more input, without the lock. So all that arrived together shares one write to
-// each connection and one to the journal. Batch.End in package cluster/batch does that I/O, and
+// each connection and one to the journal. wire.Batch.End does that I/O, and
 // calls back. A leading embeds its group, so l.journal in the code is group.journal below.
 //
 // First the primary decides whether the write may have a number. Until then it can be refused, or

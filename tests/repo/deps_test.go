@@ -44,10 +44,9 @@ var floors = []struct {
 	{"cluster/health", []string{"cluster/rescue", "cluster/retain", "cluster/state"}},
 	{"cluster/balance", []string{"cluster/place", "cluster/state"}},
 
-	{"cluster/batch", nil},
 	{"cluster/textfile", nil},
 	{"cluster/beat", nil},
-	{"cluster/wire", []string{"cluster/batch", "cluster/beat", "cluster/state"}},
+	{"cluster/wire", []string{"cluster/beat", "cluster/state"}},
 	{"cluster/stall", []string{"cluster/health", "cluster/beat", "cluster/state"}},
 	{"cluster/holder", []string{"cluster/events", "cluster/stall", "cluster/health", "cluster/beat", "cluster/wire", "cluster/state", "objstore"}},
 	{"cluster/replica/internal/copier", []string{"cluster/wire", "objstore"}},

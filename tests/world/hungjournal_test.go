@@ -8,13 +8,13 @@ import (
 	"testing"
 	"time"
 
-	"github.com/sheepdog-go/sheepdog/cluster/batch"
 	"github.com/sheepdog-go/sheepdog/cluster/node"
+	"github.com/sheepdog-go/sheepdog/cluster/wire"
 	"github.com/sheepdog-go/sheepdog/internal/daemon"
 	"github.com/sheepdog-go/sheepdog/objstore"
 )
 
-var _ batch.Replaceable = (*objstore.Store)(nil) // otherwise batches fall back to Commit unnoticed
+var _ wire.Replaceable = (*objstore.Store)(nil) // otherwise batches fall back to Commit unnoticed
 
 // A write to the journal of one of two drives never returns. It holds a connection's reader, or the
 // writer of a busy drive. The guest continues. The node serves from its other drive, and can stop.
