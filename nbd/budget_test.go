@@ -3,7 +3,7 @@ package nbd
 import (
 	"testing"
 
-	"github.com/sheepdog-go/sheepdog/block"
+	"github.com/sheepdog-go/sheepdog/internal/block"
 )
 
 // TestBudgetDead: clients that never read, one after the other, each with as much as it can get,

@@ -1,6 +1,6 @@
 package nbd
 
-import "github.com/sheepdog-go/sheepdog/block"
+import "github.com/sheepdog-go/sheepdog/internal/block"
 
 // Buffer is a reference-counted piece of memory. The request it came with holds one reference,
 // until its reply is on its way; a Device that keeps the bytes longer takes another one with Retain

@@ -15,7 +15,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"github.com/sheepdog-go/sheepdog/block"
+	"github.com/sheepdog-go/sheepdog/internal/block"
 )
 
 // pair is a connected pair of sockets, one end of which the server has.

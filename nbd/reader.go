@@ -4,7 +4,7 @@ import (
 	"encoding/binary"
 	"fmt"
 
-	"github.com/sheepdog-go/sheepdog/block"
+	"github.com/sheepdog-go/sheepdog/internal/block"
 )
 
 // The reader: one goroutine for each connection. It takes what has arrived with one read(2), has

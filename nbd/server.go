@@ -11,7 +11,7 @@ import (
 	"sync"
 	"time"
 
-	"github.com/sheepdog-go/sheepdog/block"
+	"github.com/sheepdog-go/sheepdog/internal/block"
 )
 
 // Server serves a Backend's exports to any number of clients.

@@ -8,7 +8,7 @@ import (
 	"time"
 )
 
-// slowInfo is a backend like the daemon's gateway (internal/daemon/gateway.go): Info too
+// slowInfo is a backend like the daemon's gateway (internal/app/daemon/gateway.go): Info too
 // waits, up to openWaitMax = 15 s, until the node is back in its cluster.
 type slowInfo struct {
 	*MemBackend

@@ -1,9 +1,9 @@
 package vdi
 
 import (
-	"github.com/sheepdog-go/sheepdog/block"
 	"github.com/sheepdog-go/sheepdog/cluster/client"
 	"github.com/sheepdog-go/sheepdog/cluster/wire"
+	"github.com/sheepdog-go/sheepdog/internal/block"
 )
 
 // NewBlockDevice serves a disk to one connection of any front end. Many devices may share a disk,

@@ -5,7 +5,7 @@ import (
 	"context"
 	"slices"
 
-	"github.com/sheepdog-go/sheepdog/internal/aside"
+	"github.com/sheepdog-go/sheepdog/cluster/aside"
 	"github.com/sheepdog-go/sheepdog/objstore"
 )
 

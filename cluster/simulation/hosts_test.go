@@ -11,7 +11,7 @@ import (
 	"github.com/sheepdog-go/sheepdog/cluster/manage"
 	"github.com/sheepdog-go/sheepdog/cluster/state"
 	"github.com/sheepdog-go/sheepdog/cluster/wire"
-	"github.com/sheepdog-go/sheepdog/nvme/initiator"
+	"github.com/sheepdog-go/sheepdog/internal/nvme/initiator"
 	"github.com/sheepdog-go/sheepdog/tests/world"
 )
 

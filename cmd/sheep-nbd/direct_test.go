@@ -8,8 +8,8 @@ import (
 
 	"github.com/sheepdog-go/sheepdog/cluster/client"
 	"github.com/sheepdog-go/sheepdog/cluster/manage"
-	"github.com/sheepdog-go/sheepdog/internal/claim"
-	"github.com/sheepdog-go/sheepdog/internal/direct"
+	"github.com/sheepdog-go/sheepdog/internal/app/claim"
+	"github.com/sheepdog-go/sheepdog/internal/app/direct"
 	"github.com/sheepdog-go/sheepdog/tests/world"
 	"github.com/sheepdog-go/sheepdog/vdi"
 )

@@ -15,7 +15,7 @@ import (
 
 	"github.com/sheepdog-go/sheepdog/cluster/quiesce"
 	"github.com/sheepdog-go/sheepdog/cluster/textfile"
-	"github.com/sheepdog-go/sheepdog/internal/nbdkernel"
+	"github.com/sheepdog-go/sheepdog/internal/app/nbdkernel"
 	"github.com/sheepdog-go/sheepdog/vdi"
 )
 

@@ -1,8 +1,8 @@
 package main
 
 import (
-	"github.com/sheepdog-go/sheepdog/internal/cli/cmdline"
-	"github.com/sheepdog-go/sheepdog/internal/nbdtab"
+	"github.com/sheepdog-go/sheepdog/internal/app/cli/cmdline"
+	"github.com/sheepdog-go/sheepdog/internal/app/nbdtab"
 )
 
 // guide ends the manual page.

@@ -3,7 +3,7 @@ package main
 import (
 	"context"
 
-	"github.com/sheepdog-go/sheepdog/internal/cli/cliflags"
+	"github.com/sheepdog-go/sheepdog/internal/app/cli/cliflags"
 	"github.com/sheepdog-go/sheepdog/vdi/crypt"
 )
 

@@ -7,8 +7,8 @@ import (
 	"strings"
 	"text/tabwriter"
 
-	"github.com/sheepdog-go/sheepdog/internal/cli/output"
-	"github.com/sheepdog-go/sheepdog/internal/nbdkernel"
+	"github.com/sheepdog-go/sheepdog/internal/app/cli/output"
+	"github.com/sheepdog-go/sheepdog/internal/app/nbdkernel"
 	"github.com/sheepdog-go/sheepdog/internal/units"
 )
 

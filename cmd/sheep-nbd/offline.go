@@ -9,8 +9,8 @@ import (
 
 	"github.com/urfave/cli/v2"
 
-	"github.com/sheepdog-go/sheepdog/internal/cli/cliflags"
-	"github.com/sheepdog-go/sheepdog/internal/nbdkernel"
+	"github.com/sheepdog-go/sheepdog/internal/app/cli/cliflags"
+	"github.com/sheepdog-go/sheepdog/internal/app/nbdkernel"
 	"github.com/sheepdog-go/sheepdog/vdi"
 	"github.com/sheepdog-go/sheepdog/vdi/offline"
 )

@@ -13,9 +13,9 @@ import (
 
 	"github.com/sheepdog-go/sheepdog/cluster/door"
 	"github.com/sheepdog-go/sheepdog/cluster/wire"
-	"github.com/sheepdog-go/sheepdog/internal/bind"
-	"github.com/sheepdog-go/sheepdog/internal/certs"
-	"github.com/sheepdog-go/sheepdog/internal/cli/cliflags"
+	"github.com/sheepdog-go/sheepdog/internal/app/bind"
+	"github.com/sheepdog-go/sheepdog/internal/app/certs"
+	"github.com/sheepdog-go/sheepdog/internal/app/cli/cliflags"
 	"github.com/sheepdog-go/sheepdog/nbd"
 )
 

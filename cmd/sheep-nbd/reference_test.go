@@ -7,7 +7,7 @@ import (
 
 	"github.com/urfave/cli/v2"
 
-	"github.com/sheepdog-go/sheepdog/internal/cli/clitest"
+	"github.com/sheepdog-go/sheepdog/internal/app/cli/clitest"
 )
 
 // TestCommandReference: docs/reference/sheep-nbd.md is what the program's help says.

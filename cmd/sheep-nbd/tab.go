@@ -11,7 +11,7 @@ import (
 
 	"github.com/urfave/cli/v2"
 
-	"github.com/sheepdog-go/sheepdog/internal/nbdtab"
+	"github.com/sheepdog-go/sheepdog/internal/app/nbdtab"
 )
 
 func tabFlags() []cli.Flag {

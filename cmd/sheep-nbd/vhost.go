@@ -10,10 +10,10 @@ import (
 
 	"github.com/urfave/cli/v2"
 
-	"github.com/sheepdog-go/sheepdog/block"
+	"github.com/sheepdog-go/sheepdog/internal/block"
+	"github.com/sheepdog-go/sheepdog/internal/vhost"
 	"github.com/sheepdog-go/sheepdog/nbd"
 	"github.com/sheepdog-go/sheepdog/vdi"
-	"github.com/sheepdog-go/sheepdog/vhost"
 )
 
 // checkVhost refuses the flags that are about NBD.

@@ -9,8 +9,8 @@ import (
 
 	"github.com/sheepdog-go/sheepdog/cluster/manage"
 	"github.com/sheepdog-go/sheepdog/cluster/state"
-	"github.com/sheepdog-go/sheepdog/internal/cli/cmdline"
-	"github.com/sheepdog-go/sheepdog/internal/cli/output"
+	"github.com/sheepdog-go/sheepdog/internal/app/cli/cmdline"
+	"github.com/sheepdog-go/sheepdog/internal/app/cli/output"
 )
 
 var lifetimeFlag = &cli.StringFlag{Name: "for", DefaultText: "until it is deleted", Usage: "the token's lifetime: a `TIME` such as 12h or 90d"}

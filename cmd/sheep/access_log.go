@@ -11,7 +11,7 @@ import (
 
 	"github.com/sheepdog-go/sheepdog/cluster/admin"
 	"github.com/sheepdog-go/sheepdog/cluster/audit"
-	"github.com/sheepdog-go/sheepdog/internal/cli/cmdline"
+	"github.com/sheepdog-go/sheepdog/internal/app/cli/cmdline"
 	"github.com/sheepdog-go/sheepdog/internal/units"
 )
 

@@ -7,8 +7,8 @@ import (
 	"github.com/urfave/cli/v2"
 
 	"github.com/sheepdog-go/sheepdog/cluster/manage"
-	"github.com/sheepdog-go/sheepdog/internal/cli/nodes"
-	"github.com/sheepdog-go/sheepdog/internal/cli/output"
+	"github.com/sheepdog-go/sheepdog/internal/app/cli/nodes"
+	"github.com/sheepdog-go/sheepdog/internal/app/cli/output"
 )
 
 // call runs one operation, as shell.manage does, and returns its result.

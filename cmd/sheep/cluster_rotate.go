@@ -7,8 +7,8 @@ import (
 	"github.com/urfave/cli/v2"
 
 	"github.com/sheepdog-go/sheepdog/cluster/manage"
-	"github.com/sheepdog-go/sheepdog/internal/cli/cmdline"
-	"github.com/sheepdog-go/sheepdog/internal/cli/output"
+	"github.com/sheepdog-go/sheepdog/internal/app/cli/cmdline"
+	"github.com/sheepdog-go/sheepdog/internal/app/cli/output"
 )
 
 const rotateHelp = "Every node has the authority's key, and keeps it when it is removed. This command replaces the authority while the cluster serves. " +

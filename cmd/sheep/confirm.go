@@ -10,7 +10,7 @@ import (
 	"github.com/urfave/cli/v2"
 	"golang.org/x/sys/unix"
 
-	"github.com/sheepdog-go/sheepdog/internal/cli/waiting"
+	"github.com/sheepdog-go/sheepdog/internal/app/cli/waiting"
 )
 
 var forceFlag = &cli.BoolFlag{Name: "force", Aliases: []string{"f"}, Usage: "do not ask for confirmation"}

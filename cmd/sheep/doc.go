@@ -5,5 +5,5 @@
 // declared above its action. args.go has the shared arguments, shell.go what all actions share, and
 // fail.go the exit codes. The operations themselves are in package manage.
 //
-// What it shares with sheep-nbd is below internal/cli.
+// What it shares with sheep-nbd is below internal/app/cli.
 package main

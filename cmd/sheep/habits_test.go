@@ -6,7 +6,7 @@ import (
 
 	"github.com/urfave/cli/v2"
 
-	"github.com/sheepdog-go/sheepdog/internal/cli/cmdline"
+	"github.com/sheepdog-go/sheepdog/internal/app/cli/cmdline"
 )
 
 // TestHabitsOfOtherTools types everyday tasks as users of rbd, ceph, zfs, lvm and qemu-img would.

@@ -8,8 +8,8 @@ import (
 
 	"github.com/urfave/cli/v2"
 
-	"github.com/sheepdog-go/sheepdog/internal/cli/nodes"
-	"github.com/sheepdog-go/sheepdog/internal/libvirt"
+	"github.com/sheepdog-go/sheepdog/internal/app/cli/nodes"
+	"github.com/sheepdog-go/sheepdog/internal/app/libvirt"
 )
 
 func (s *shell) libvirtCommand() *command {

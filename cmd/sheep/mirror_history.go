@@ -8,8 +8,8 @@ import (
 	"github.com/urfave/cli/v2"
 
 	"github.com/sheepdog-go/sheepdog/cluster/manage"
-	"github.com/sheepdog-go/sheepdog/internal/cli/cmdline"
-	"github.com/sheepdog-go/sheepdog/internal/cli/output"
+	"github.com/sheepdog-go/sheepdog/internal/app/cli/cmdline"
+	"github.com/sheepdog-go/sheepdog/internal/app/cli/output"
 	"github.com/sheepdog-go/sheepdog/internal/units"
 )
 

@@ -6,7 +6,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/sheepdog-go/sheepdog/internal/cli/clitest"
+	"github.com/sheepdog-go/sheepdog/internal/app/cli/clitest"
 )
 
 // TestCommandReference: docs/reference/sheep.md is what the program's help says.

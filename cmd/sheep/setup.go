@@ -15,10 +15,10 @@ import (
 	"github.com/sheepdog-go/sheepdog/cluster/manage"
 	"github.com/sheepdog-go/sheepdog/cluster/node"
 	"github.com/sheepdog-go/sheepdog/cluster/state"
-	"github.com/sheepdog-go/sheepdog/internal/cli/cmdline"
-	"github.com/sheepdog-go/sheepdog/internal/cli/nodes"
-	"github.com/sheepdog-go/sheepdog/internal/cli/output"
-	"github.com/sheepdog-go/sheepdog/internal/setup"
+	"github.com/sheepdog-go/sheepdog/internal/app/cli/cmdline"
+	"github.com/sheepdog-go/sheepdog/internal/app/cli/nodes"
+	"github.com/sheepdog-go/sheepdog/internal/app/cli/output"
+	"github.com/sheepdog-go/sheepdog/internal/app/setup"
 	"github.com/sheepdog-go/sheepdog/internal/units"
 )
 

@@ -13,9 +13,9 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/sheepdog-go/sheepdog/cluster/admin"
-	"github.com/sheepdog-go/sheepdog/internal/cli/nodes"
-	"github.com/sheepdog-go/sheepdog/internal/cli/output"
-	"github.com/sheepdog-go/sheepdog/internal/cli/waiting"
+	"github.com/sheepdog-go/sheepdog/internal/app/cli/nodes"
+	"github.com/sheepdog-go/sheepdog/internal/app/cli/output"
+	"github.com/sheepdog-go/sheepdog/internal/app/cli/waiting"
 	"github.com/sheepdog-go/sheepdog/internal/logsink"
 	"github.com/sheepdog-go/sheepdog/internal/plain"
 )

@@ -10,7 +10,7 @@ import (
 	"github.com/sheepdog-go/sheepdog/cluster/client"
 	"github.com/sheepdog-go/sheepdog/cluster/manage"
 	"github.com/sheepdog-go/sheepdog/cluster/state"
-	"github.com/sheepdog-go/sheepdog/internal/cli/cliflags"
+	"github.com/sheepdog-go/sheepdog/internal/app/cli/cliflags"
 	"github.com/sheepdog-go/sheepdog/vdi/crypt"
 	"github.com/sheepdog-go/sheepdog/vdi/image"
 )

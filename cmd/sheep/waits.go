@@ -10,7 +10,7 @@ import (
 	"strings"
 
 	"github.com/sheepdog-go/sheepdog/cluster/manage"
-	"github.com/sheepdog-go/sheepdog/internal/cli/waiting"
+	"github.com/sheepdog-go/sheepdog/internal/app/cli/waiting"
 )
 
 // nodeWaits explains a wait by the status of the node that a command uses. expected says that the

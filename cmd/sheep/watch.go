@@ -15,9 +15,9 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/sheepdog-go/sheepdog/cluster/textfile"
-	"github.com/sheepdog-go/sheepdog/internal/cli/cmdline"
-	"github.com/sheepdog-go/sheepdog/internal/cli/nodes"
-	"github.com/sheepdog-go/sheepdog/internal/watch"
+	"github.com/sheepdog-go/sheepdog/internal/app/cli/cmdline"
+	"github.com/sheepdog-go/sheepdog/internal/app/cli/nodes"
+	"github.com/sheepdog-go/sheepdog/internal/app/watch"
 )
 
 const watchRepeatMin = time.Minute

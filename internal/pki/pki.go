@@ -1,5 +1,5 @@
 // Package pki is the certificate authority behind both a secure cluster (cluster/trust) and the
-// certificate directories of `sheep tls` (internal/certs). Its callers store the keys.
+// certificate directories of `sheep tls` (internal/app/certs). Its callers store the keys.
 package pki
 
 import (

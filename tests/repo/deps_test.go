@@ -22,15 +22,39 @@ var helpers = []string{"internal/connlimit", "internal/durable", "internal/invar
 // Imports point down only: nbd knows nothing of clusters, cluster nothing of VDIs, objstore of
 // nobody. A package that no line names may import nothing of ours.
 //
-// The first line that fits a package counts.
+// The first line that fits a package counts. Each package of internal has a line of its own, which
+// stands for nothing below it.
 var floors = []struct {
 	packages string
 	may      []string
 }{
-	{"block", nil},
-	{"nbd", []string{"nbd", "block"}},
-	{"nvme", []string{"nvme", "block"}},
-	{"vhost", []string{"vhost", "block"}},
+	// The helpers and the protocols know nothing of clusters.
+	{"internal/block", nil},
+	{"internal/connlimit", nil},
+	{"internal/durable", []string{"objstore/vfs"}},
+	{"internal/invariant", nil},
+	{"internal/load", nil},
+	{"internal/logsink", nil},
+	{"internal/logtail", nil},
+	{"internal/membudget", nil},
+	{"internal/mounttable", nil},
+	{"internal/nvme", []string{"internal/block", "internal/nvme/internal/proto"}},
+	{"internal/nvme/initiator", []string{"internal/block", "internal/nvme", "internal/nvme/internal/proto"}},
+	{"internal/nvme/internal/proto", nil},
+	{"internal/nvme/nvmetest", []string{"internal/block", "internal/nvme"}},
+	{"internal/pki", nil},
+	{"internal/plain", nil},
+	{"internal/procfs", nil},
+	{"internal/program", nil},
+	{"internal/sdnotify", nil},
+	{"internal/units", nil},
+	{"internal/version", nil},
+	{"internal/vhost", []string{"internal/block", "internal/vhost/internal/proto"}},
+	{"internal/vhost/internal/proto", nil},
+	{"internal/vhost/vhosttest", []string{"internal/vhost/internal/proto"}},
+	{"internal/wait", nil},
+
+	{"nbd", []string{"nbd", "internal/block"}},
 	{"objstore/stripe", nil},
 	{"objstore", []string{"objstore"}},
 
@@ -45,6 +69,7 @@ var floors = []struct {
 	{"cluster/balance", []string{"cluster/place", "cluster/state"}},
 
 	{"cluster/textfile", nil},
+	{"cluster/aside", []string{"cluster/state", "objstore"}},
 	{"cluster/beat", nil},
 	{"cluster/wire", []string{"cluster/beat", "cluster/state"}},
 	{"cluster/stall", []string{"cluster/health", "cluster/beat", "cluster/state"}},
@@ -52,7 +77,7 @@ var floors = []struct {
 	{"cluster/replica/internal/copier", []string{"cluster/wire", "objstore"}},
 	{"cluster/replica/internal/numbering", []string{"cluster/wire"}},
 	{"cluster/replica/internal/takeover", []string{"cluster/replica/internal/numbering", "cluster/wire"}},
-	{"cluster/replica", []string{"cluster/replica/internal", "internal/aside", "cluster/events", "cluster/stall", "cluster/health", "cluster/holder", "cluster/beat", "cluster/wire", "cluster/state", "objstore"}},
+	{"cluster/replica", []string{"cluster/replica/internal", "cluster/aside", "cluster/events", "cluster/stall", "cluster/health", "cluster/holder", "cluster/beat", "cluster/wire", "cluster/state", "objstore"}},
 	// Background jobs use replication, and not each other.
 	{"cluster/collect", []string{"cluster/retain", "cluster/stall", "cluster/health", "cluster/replica", "cluster/beat", "cluster/wire", "cluster/state", "objstore"}},
 	{"cluster/transfer", []string{"cluster/stall", "cluster/health", "cluster/replica", "cluster/beat", "cluster/wire", "cluster/state", "objstore"}},
@@ -80,28 +105,50 @@ var floors = []struct {
 		"cluster/collect", "cluster/transfer", "cluster/erasure", "cluster/wire", "cluster/state", "objstore"}},
 	{"cluster", []string{"cluster", "objstore"}},
 
-	{"vdi", []string{"vdi", "block", "nbd", "nvme", "cluster", "objstore"}},
-	{"internal/aside", []string{"cluster/state", "objstore"}},
-	{"internal/durable", []string{"objstore/vfs"}},
-	{"internal/connlimit", nil},
-	{"internal/invariant", nil},
-	{"internal/load", nil},
-	{"internal/logsink", nil},
-	{"internal/mounttable", nil},
-	{"internal/pki", nil},
-	{"internal/procfs", nil},
-	{"internal/program", nil},
-	{"internal/units", nil},
-	{"internal/wait", nil},
-	{"internal/platform", nil},
-	{"internal/claim", []string{"internal/platform", "vdi", "block", "nbd", "vhost", "cluster/client", "cluster/state"}},
-	{"internal", []string{"internal", "vdi", "block", "nbd", "nvme", "cluster", "objstore"}},
-	{"cmd", []string{"internal", "vdi", "block", "nbd", "nvme", "vhost", "cluster", "objstore"}},
-	{"integrations/csi", []string{"vdi/backup", "vdi/crypt", "cluster/client", "cluster/manage", "cluster/state", "internal/cli/nodes", "internal/version"}},
+	{"vdi", []string{"vdi", "internal/block", "nbd", "internal/nvme", "cluster", "objstore"}},
+
+	// The parts of the programs stand above all of those.
+	{"internal/app/backupdir", []string{"cluster/manage", "cluster/state"}},
+	{"internal/app/bind", []string{"cluster/wire"}},
+	{"internal/app/certs", []string{"cluster/state", "cluster/textfile", "cluster/trust", "cluster/wire", "nbd"}},
+	{"internal/app/claim", []string{"cluster/client", "cluster/state", "internal/app/platform", "internal/block",
+		"internal/vhost", "nbd", "vdi"}},
+	{"internal/app/cli/cliflags", []string{"cluster/door", "nbd", "vdi/crypt", "vdi/offline"}},
+	{"internal/app/cli/clitest", []string{"internal/app/cli/cmdline"}},
+	{"internal/app/cli/cmdline", []string{"cluster/manage", "cluster/state", "internal/app/cli/nodes",
+		"internal/plain", "internal/version"}},
+	{"internal/app/cli/interrupt", nil},
+	{"internal/app/cli/nodes", []string{"cluster/access", "cluster/client", "cluster/manage", "cluster/metafile",
+		"cluster/nodedir", "cluster/state", "cluster/textfile", "cluster/trust", "cluster/wire",
+		"internal/app/hostdir", "objstore/vfs"}},
+	{"internal/app/cli/output", []string{"internal/plain"}},
+	{"internal/app/cli/waiting", []string{"internal/plain"}},
+	{"internal/app/daemon", []string{"cluster/access", "cluster/admin", "cluster/admin/doctor",
+		"cluster/admin/page", "cluster/admin/traffic", "cluster/aside", "cluster/audit", "cluster/beat",
+		"cluster/client", "cluster/manage", "cluster/node", "cluster/nodedir", "cluster/replica", "cluster/state",
+		"cluster/trust", "cluster/wire", "internal/app/backupdir", "internal/app/bind", "internal/app/certs",
+		"internal/app/claim", "internal/app/direct", "internal/logtail", "internal/membudget", "internal/nvme",
+		"internal/version", "nbd", "objstore", "objstore/vfs", "vdi", "vdi/image", "vdi/mirror", "vdi/portal",
+		"vdi/sheepdog/server"}},
+	{"internal/app/direct", []string{"cluster/beat", "cluster/trust", "internal/app/claim", "nbd"}},
+	{"internal/app/hostdir", []string{"cluster/nodedir", "cluster/trust"}},
+	{"internal/app/libvirt", []string{"cluster/manage", "cluster/state", "internal/app/claim",
+		"internal/app/nbdtab", "internal/app/platform"}},
+	{"internal/app/nbdkernel", []string{"cluster/state", "nbd"}},
+	{"internal/app/nbdtab", []string{"cluster/textfile"}},
+	{"internal/app/platform", nil},
+	{"internal/app/poweroff", []string{"cluster/manage", "cluster/state"}},
+	{"internal/app/setup", []string{"cluster/health", "cluster/manage", "cluster/metafile", "cluster/node",
+		"cluster/nodedir", "cluster/state", "cluster/trust", "cluster/wire", "internal/app/cli/nodes",
+		"internal/app/hostdir", "objstore", "objstore/vfs"}},
+	{"internal/app/watch", []string{"cluster/health", "cluster/manage", "internal/app/cli/output",
+		"internal/plain"}},
+	{"cmd", []string{"internal", "vdi", "nbd", "cluster", "objstore"}},
+	{"integrations/csi", []string{"vdi/backup", "vdi/crypt", "cluster/client", "cluster/manage", "cluster/state", "internal/app/cli/nodes", "internal/version"}},
 	// builds clusters of true daemons for tests, and looks across floors as they do
-	{"tests/world", []string{"internal/aside", "tests/seeded", "tests/tier", "internal/wait", "internal/daemon", "internal/certs", "block", "nbd", "nvme", "vdi", "cluster", "objstore"}},
+	{"tests/world", []string{"tests/seeded", "tests/tier", "internal/wait", "internal/app/daemon", "internal/app/certs", "internal/block", "nbd", "internal/nvme", "vdi", "cluster", "objstore"}},
 	// runs a real daemon for the examples
-	{"tests/example", []string{"internal/daemon", "cluster", "objstore"}},
+	{"tests/example", []string{"internal/app/daemon", "cluster", "objstore"}},
 	// follows the agreed map, as clients do
 	{"tests/tools/whole", []string{"cluster/trust", "cluster/admin", "cluster/client", "cluster/wire", "cluster/state"}},
 	// speaks to a node as callers without the right would
@@ -109,7 +156,7 @@ var floors = []struct {
 	// knows only the packaged programs
 	{"tests/site", []string{"tests/site"}},
 	// what looks at us from outside
-	{"tests", []string{"tests", "block", "nbd", "nvme", "vhost"}},
+	{"tests", []string{"tests", "internal/block", "nbd", "internal/nvme", "internal/vhost"}},
 }
 
 // rooms says where else's modules live: only there may they be imported.
@@ -117,12 +164,12 @@ var rooms = []struct {
 	module string
 	in     []string
 }{
-	{"github.com/urfave/cli", []string{"cmd", "internal/cli", "internal/certs"}},
+	{"github.com/urfave/cli", []string{"cmd", "internal/app/cli", "internal/app/certs"}},
 	{"github.com/vbauerster/mpb", []string{"cmd"}},
 	{"github.com/prometheus/client_golang", []string{"cluster/admin"}},
 	{"github.com/swaggest", []string{"cluster/admin"}},
 	{"github.com/moby/sys", []string{"internal/mounttable"}},
-	{"github.com/mdlayher", []string{"internal/nbdkernel"}},
+	{"github.com/mdlayher", []string{"internal/app/nbdkernel"}},
 	{"github.com/hashicorp/memberlist", []string{"cluster/gossip"}},
 	{"github.com/hashicorp/raft", []string{"cluster/consensus"}},
 	{"lukechampine.com/adiantum", []string{"vdi/crypt"}},
@@ -192,7 +239,7 @@ func allowed(pkg, imported string) bool {
 		return true
 	}
 	for _, f := range floors {
-		if within(pkg, f.packages) {
+		if pkg == f.packages || within(pkg, f.packages) && !within(pkg, "internal") {
 			return anyWithin(imported, f.may)
 		}
 	}
@@ -244,7 +291,8 @@ func TestLoadIsPure(t *testing.T) {
 func TestFloorsHaveTeeth(t *testing.T) {
 	for _, bad := range [][2]string{{"nbd", "vdi"}, {"objstore", "cluster/state"}, {"cluster/replica", "vdi"}, {"cluster/state", "cluster/wire"},
 		{"vdi", "cmd/sheep"}, {"cluster/client", "nbd"}, {"cluster/replica", "cluster/erasure"}, {"cluster/holder", "cluster/replica"},
-		{"cluster/collect", "cluster/transfer"}, {"stranger", "nbd"}} {
+		{"cluster/collect", "cluster/transfer"}, {"stranger", "nbd"},
+		{"internal/wait", "internal/app/bind"}, {"vdi", "internal/app/claim"}, {"internal/app/daemon/new", "vdi"}} {
 		if allowed(bad[0], bad[1]) {
 			t.Errorf("%s may import %s", bad[0], bad[1])
 		}

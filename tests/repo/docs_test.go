@@ -248,7 +248,7 @@ func TestOptionsAreDocumented(t *testing.T) {
 	}
 	found := 0
 	for path, text := range files(t, ".go") {
-		if !strings.HasPrefix(path, "cmd/") && !strings.HasPrefix(path, "internal/cli/") || strings.HasSuffix(path, "_test.go") {
+		if !strings.HasPrefix(path, "cmd/") && !strings.HasPrefix(path, "internal/app/cli/") || strings.HasSuffix(path, "_test.go") {
 			continue
 		}
 		f, err := parser.ParseFile(token.NewFileSet(), path, text, parser.SkipObjectResolution)

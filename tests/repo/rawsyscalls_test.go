@@ -29,9 +29,9 @@ var rawSyscalls = map[string]struct {
 	"nbd SYS_READ":                    {1, nonblockingSocket},
 	"nbd SYS_READV":                   {1, nonblockingSocket},
 	"nbd SYS_WRITEV":                  {1, nonblockingSocket},
-	"nvme SYS_READ":                   {1, nonblockingSocket},
-	"nvme SYS_WRITEV":                 {1, nonblockingSocket},
-	"vhost SYS_WRITE":                 {1, "it writes to an eventfd or a socket, after setting O_NONBLOCK"},
+	"internal/nvme SYS_READ":          {1, nonblockingSocket},
+	"internal/nvme SYS_WRITEV":        {1, nonblockingSocket},
+	"internal/vhost SYS_WRITE":        {1, "it writes to an eventfd or a socket, after setting O_NONBLOCK"},
 	"objstore/vfs SYS_CACHESTAT":      {1, "it walks the page cache's index, and locks no page or inode"},
 	"objstore/vfs SYS_IO_GETEVENTS":   {1, "it copies finished events from memory, with a minimum and a timeout of zero"},
 }

@@ -13,7 +13,7 @@ import (
 )
 
 // judging are the directories that make or show the cluster's status.
-var judging = []string{"cluster/health", "cluster/monitor", "cluster/admin", "cluster/manage", "cmd/sheep", "internal/watch"}
+var judging = []string{"cluster/health", "cluster/monitor", "cluster/admin", "cluster/manage", "cmd/sheep", "internal/app/watch"}
 
 // searching matches the functions of package strings that search or cut a text.
 var searching = regexp.MustCompile(`^(Cut|Contains|Has|Trim(Prefix|Suffix)|(Last)?Index|Split|Replace)`)

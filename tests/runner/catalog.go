@@ -134,7 +134,7 @@ var (
 	// These packages have many goroutines. The first group is still quick with the race detector.
 	racedInCI = regexp.MustCompile(`^(nbd|nvme|vhost|cluster/(wire|lease|gossip|guard))(/|$)`)
 	racedLong = regexp.MustCompile(`^(cluster/(admin|client|consensus)|objstore|vdi/(backup|fill|mirror))(/|$)|` +
-		`^(cluster/(replica|collect|transfer|erasure|holder|node|simulation)|internal/(claim|daemon|direct)|tests/world|vdi)$`)
+		`^(cluster/(replica|collect|transfer|erasure|holder|node|simulation)|internal/app/(claim|daemon|direct)|tests/world|vdi)$`)
 	// The detector can crash when two threads run timers of one synctest bubble at the same moment
 	// (go.dev/issue/78156). These packages run whole nodes for long enough to meet that.
 	racedOnOneThread = []string{"cluster/node", "tests/world"}

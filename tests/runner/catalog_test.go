@@ -55,7 +55,7 @@ func TestCatalogMatchesTheTree(t *testing.T) {
 func TestMutationsRepeatWithTheirPackages(t *testing.T) {
 	jobs := realCatalog(t).jobs
 	j := jobs[slices.IndexFunc(jobs, func(j *job) bool { return j.name == "mutations/store" })]
-	for file, want := range map[string]bool{"objstore/x.go": true, "tests/world/x_test.go": true, "nvme/x.go": false} {
+	for file, want := range map[string]bool{"objstore/x.go": true, "tests/world/x_test.go": true, "internal/nvme/x.go": false} {
 		if got := slices.ContainsFunc(j.inputs, func(input string) bool { return includes(input, file) }); got != want {
 			t.Errorf("a change of %s repeats %s: %v, want %v", file, j.name, got, want)
 		}

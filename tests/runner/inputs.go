@@ -25,27 +25,27 @@ const (
 // there repeats the part. That is a judgment: nearly every test runs nearly all of the product.
 var subjects = map[string]string{
 	"end-to-end/backup":       "vdi/backup vdi/fill vdi/mirror",
-	"end-to-end/cli":          "cmd internal/cli",
+	"end-to-end/cli":          "cmd internal/app/cli",
 	"end-to-end/failures":     "cluster/gossip cluster/guard cluster/lease cluster/replica cluster/wire",
-	"end-to-end/hosts":        "internal/libvirt internal/setup scripts/debian scripts/systemd",
+	"end-to-end/hosts":        "internal/app/libvirt internal/app/setup scripts/debian scripts/systemd",
 	"end-to-end/integrations": "", // each test names its directory of integrations
 	"end-to-end/load":         "cluster/wire internal/membudget objstore",
-	"end-to-end/monitoring":   "cluster/admin cluster/health cluster/monitor internal/watch scripts/monitoring",
-	"end-to-end/nbd":          "block cmd/sheep-nbd internal/claim internal/direct internal/nbdkernel nbd vhost",
-	"end-to-end/nodes":        "cluster/node cluster/place cluster/state cluster/transfer internal/daemon",
-	"end-to-end/nvme":         "nvme",
+	"end-to-end/monitoring":   "cluster/admin cluster/health cluster/monitor internal/app/watch scripts/monitoring",
+	"end-to-end/nbd":          "cmd/sheep-nbd internal/app/claim internal/app/direct internal/app/nbdkernel internal/block internal/vhost nbd",
+	"end-to-end/nodes":        "cluster/node cluster/place cluster/state cluster/transfer internal/app/daemon",
+	"end-to-end/nvme":         "internal/nvme",
 	"end-to-end/packaging":    "go.mod scripts/debian scripts/packaging scripts/systemd",
 	"end-to-end/recovery":     "cluster/consensus cluster/replica objstore",
-	"end-to-end/security":     "cluster/trust internal/certs",
+	"end-to-end/security":     "cluster/trust internal/app/certs",
 	"end-to-end/vdi":          "cluster/collect cluster/erasure vdi/* vdi/crypt vdi/fill vdi/image",
 	"beyond":                  "cluster/replica",
 	"damage":                  "cluster/consensus cluster/replica objstore",
-	"nvme-hosts":              "nvme",
+	"nvme-hosts":              "internal/nvme",
 	"old-images":              "cluster/replica",
 	"overwrites":              "cluster/erasure",
 	"robot":                   "cluster/health",
 	"simulation":              "cluster objstore vdi/*",
-	"site":                    "internal/libvirt internal/setup scripts/systemd",
+	"site":                    "internal/app/libvirt internal/app/setup scripts/systemd",
 }
 
 // tree is the working tree when the run began, without the record and the files that git ignores.

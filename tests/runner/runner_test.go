@@ -195,12 +195,12 @@ func TestWhatAChangeRepeats(t *testing.T) {
 	p.ran("nvme page")
 	for _, c := range [][2]string{
 		{"README.md", ""},
-		{"nvme/x_test.go", ""},
+		{"internal/nvme/x_test.go", ""},
 		{"tests/e2e/x/page", "page"},
 		{"docs/page.md", "page"},
 		{"tests/e2e/lib/lib.sh", "ci"},
 		{"tests/e2e/lib/lib-x.sh", "nvme"},
-		{"nvme/x.go", "ci nvme"},
+		{"internal/nvme/x.go", "ci nvme"},
 		{"objstore/x.go", "ci"},
 	} {
 		p.write(c[0], p.read(c[0])+"\n")

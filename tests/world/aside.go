@@ -4,7 +4,7 @@ import (
 	"path"
 	"testing/fstest"
 
-	"github.com/sheepdog-go/sheepdog/internal/aside"
+	"github.com/sheepdog-go/sheepdog/cluster/aside"
 )
 
 // RecoverAside does what `sheep vdi recover` does with the blocks that the machine has set aside.

@@ -1,5 +1,5 @@
-// Package world runs whole clusters in one process, for tests: true daemons (internal/daemon) with
-// everything that `sheep daemon` runs. Only their disks (objstore/vfs/simfs), the network
+// Package world runs whole clusters in one process, for tests: true daemons (internal/app/daemon)
+// with everything that `sheep daemon` runs. Only their disks (objstore/vfs/simfs), the network
 // (cluster/memnet), time (testing/synctest) and gossip are simulated.
 //
 //	world.Run(t, world.Options{}, func(t *testing.T, w *world.World) { // three nodes, formatted and whole

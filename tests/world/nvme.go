@@ -9,7 +9,7 @@ import (
 
 	"github.com/sheepdog-go/sheepdog/cluster/manage"
 	"github.com/sheepdog-go/sheepdog/cluster/state"
-	"github.com/sheepdog-go/sheepdog/nvme/initiator"
+	"github.com/sheepdog-go/sheepdog/internal/nvme/initiator"
 )
 
 func (m *Machine) portalHost() string { return fmt.Sprintf("10.2.0.%d", m.index+1) }

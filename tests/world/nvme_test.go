@@ -18,9 +18,9 @@ import (
 	"github.com/sheepdog-go/sheepdog/cluster/manage"
 	"github.com/sheepdog-go/sheepdog/cluster/state"
 	"github.com/sheepdog-go/sheepdog/cluster/wire"
-	"github.com/sheepdog-go/sheepdog/internal/daemon"
-	"github.com/sheepdog-go/sheepdog/nvme"
-	"github.com/sheepdog-go/sheepdog/nvme/initiator"
+	"github.com/sheepdog-go/sheepdog/internal/app/daemon"
+	"github.com/sheepdog-go/sheepdog/internal/nvme"
+	"github.com/sheepdog-go/sheepdog/internal/nvme/initiator"
 	"github.com/sheepdog-go/sheepdog/vdi/crypt"
 )
 

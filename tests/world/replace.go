@@ -6,7 +6,7 @@ import (
 	"path"
 
 	"github.com/sheepdog-go/sheepdog/cluster/consensus/memlog"
-	"github.com/sheepdog-go/sheepdog/internal/daemon"
+	"github.com/sheepdog-go/sheepdog/internal/app/daemon"
 	"github.com/sheepdog-go/sheepdog/objstore/vfs"
 )
 

@@ -25,8 +25,8 @@ import (
 	"github.com/sheepdog-go/sheepdog/cluster/state"
 	"github.com/sheepdog-go/sheepdog/cluster/trust"
 	"github.com/sheepdog-go/sheepdog/cluster/wire"
-	"github.com/sheepdog-go/sheepdog/nvme"
-	"github.com/sheepdog-go/sheepdog/nvme/initiator"
+	"github.com/sheepdog-go/sheepdog/internal/nvme"
+	"github.com/sheepdog-go/sheepdog/internal/nvme/initiator"
 )
 
 // tenant is a tenant with one user. It is also that user's network, which keeps all that arrives.

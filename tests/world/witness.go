@@ -3,7 +3,7 @@ package world
 import (
 	"slices"
 
-	"github.com/sheepdog-go/sheepdog/internal/daemon"
+	"github.com/sheepdog-go/sheepdog/internal/app/daemon"
 )
 
 // Witnesses is an Options.Setup that has these hosts vote and store nothing. A test needs that to

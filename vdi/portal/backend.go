@@ -13,11 +13,11 @@ import (
 	"sync"
 	"time"
 
-	"github.com/sheepdog-go/sheepdog/block"
 	"github.com/sheepdog-go/sheepdog/cluster/admin/traffic"
 	"github.com/sheepdog-go/sheepdog/cluster/audit"
 	"github.com/sheepdog-go/sheepdog/cluster/state"
-	"github.com/sheepdog-go/sheepdog/nvme"
+	"github.com/sheepdog-go/sheepdog/internal/block"
+	"github.com/sheepdog-go/sheepdog/internal/nvme"
 )
 
 var (

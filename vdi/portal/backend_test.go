@@ -4,7 +4,7 @@ import (
 	"testing"
 
 	"github.com/sheepdog-go/sheepdog/cluster/state"
-	"github.com/sheepdog-go/sheepdog/nvme"
+	"github.com/sheepdog-go/sheepdog/internal/nvme"
 )
 
 func TestOnlySecretsThatWorkAreKept(t *testing.T) {

@@ -17,7 +17,7 @@ import (
 	"github.com/sheepdog-go/sheepdog/cluster/beat"
 	"github.com/sheepdog-go/sheepdog/cluster/client"
 	"github.com/sheepdog-go/sheepdog/cluster/state"
-	"github.com/sheepdog-go/sheepdog/nvme"
+	"github.com/sheepdog-go/sheepdog/internal/nvme"
 )
 
 // farewellTimeout is how long a portal that stops waits for its last report.

@@ -7,9 +7,9 @@ import (
 	"sync"
 	"time"
 
-	"github.com/sheepdog-go/sheepdog/block"
 	"github.com/sheepdog-go/sheepdog/cluster/client"
 	"github.com/sheepdog-go/sheepdog/cluster/state"
+	"github.com/sheepdog-go/sheepdog/internal/block"
 	"github.com/sheepdog-go/sheepdog/internal/wait"
 	"github.com/sheepdog-go/sheepdog/vdi"
 )

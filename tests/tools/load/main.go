@@ -16,8 +16,8 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/sheepdog-go/sheepdog/block"
-	"github.com/sheepdog-go/sheepdog/nvme/initiator"
+	"github.com/sheepdog-go/sheepdog/internal/block"
+	"github.com/sheepdog-go/sheepdog/internal/nvme/initiator"
 )
 
 var (

@@ -9,7 +9,7 @@ import (
 	"net"
 	"sync"
 
-	"github.com/sheepdog-go/sheepdog/block"
+	"github.com/sheepdog-go/sheepdog/internal/block"
 )
 
 var be = binary.BigEndian

@@ -14,9 +14,9 @@ import (
 	"syscall"
 	"time"
 
+	"github.com/sheepdog-go/sheepdog/internal/nvme"
+	"github.com/sheepdog-go/sheepdog/internal/nvme/initiator"
 	"github.com/sheepdog-go/sheepdog/nbd"
-	"github.com/sheepdog-go/sheepdog/nvme"
-	"github.com/sheepdog-go/sheepdog/nvme/initiator"
 )
 
 func main() {

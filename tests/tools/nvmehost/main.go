@@ -30,8 +30,8 @@ import (
 
 	"golang.org/x/sync/errgroup"
 
-	"github.com/sheepdog-go/sheepdog/nvme"
-	"github.com/sheepdog-go/sheepdog/nvme/initiator"
+	"github.com/sheepdog-go/sheepdog/internal/nvme"
+	"github.com/sheepdog-go/sheepdog/internal/nvme/initiator"
 )
 
 const (

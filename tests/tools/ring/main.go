@@ -31,7 +31,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"github.com/sheepdog-go/sheepdog/vhost/vhosttest"
+	"github.com/sheepdog-go/sheepdog/internal/vhost/vhosttest"
 )
 
 var (

@@ -14,7 +14,7 @@ import (
 	"os"
 	"time"
 
-	"github.com/sheepdog-go/sheepdog/vhost/vhosttest"
+	"github.com/sheepdog-go/sheepdog/internal/vhost/vhosttest"
 )
 
 const bufferBytes = 16 << 20
