@@ -13,7 +13,7 @@ import (
 // A cluster's level says what its nodes and clients may say to each other. Each release has a level
 // of its own. What is newer is used only while Map.AtLevel says so, so that nodes can be upgraded,
 // and taken back, one by one. docs/develop/levels.md lists what each level brought.
-const NewestLevel = 11
+const NewestLevel = 12
 
 var (
 	// ErrNewer says that a command or a map is of a level that this program cannot do.

@@ -9,7 +9,7 @@ import (
 
 // number is this release, or the next one with "-dev". The commit of a release removes that suffix.
 // scripts/version reads this line.
-const number = "0.11.2-dev"
+const number = "0.12.0-dev"
 
 // packaged is the output of scripts/version. The scripts that make packages and images set it with
 // the linker's -X.
