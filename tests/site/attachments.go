@@ -94,9 +94,6 @@ func probe(d *day) {
 // probeAtAnyMoment looks at a VDI every few seconds, whatever else happens, until its result is
 // called. Half of the time that is the VDI of the day's guest.
 func (d *day) probeAtAnyMoment() (stop func()) {
-	if d.step == upgrade { // a probe fences the guests of the earlier release
-		return func() {}
-	}
 	over := make(chan struct{})
 	var prober sync.WaitGroup
 	prober.Go(func() {

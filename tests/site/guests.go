@@ -93,13 +93,8 @@ func (w way) expand(text, vdi string) string {
 	return strings.NewReplacer("{vdi}", vdi, "{socket}", socket).Replace(text)
 }
 
-// mayLockCD says that the site runs a release whose servers ignore <readonly/>.
-func (s *site) mayLockCD() bool {
-	return s.plan.upgrades || s.hadOldRelease || s.pkg == "0.6" || s.pkg == "0.7"
-}
-
 func (g *guest) definition() string {
-	cd := way{atNode: g.atNode && !g.site.mayLockCD()}
+	cd := way{atNode: g.atNode}
 	return strings.NewReplacer("{name}", g.name, "{number}", fmt.Sprintf("%012d", g.number),
 		"{busy}", g.expand(g.way.disk, g.vdi), "{idle}", g.expand(g.way.disk, g.idleVDI()),
 		"{cd}", cd.expand(nbdDisk, cdVDI)).Replace(domain)
@@ -157,13 +152,7 @@ func (h *host) defineGuests() {
 		add(g.way, g.vdi)
 		add(g.way, g.idleVDI())
 	}
-	if h.site.mayLockCD() {
-		add(way{tab: "-r -t -k {socket}"}, cdVDI)
-	}
 	h.write("/etc/sheepdog/nbdtab", tab...)
-	if h.old.Load() {
-		h.must("systemctl enable --now sheep-nbd@%s", cdVDI)
-	}
 	h.must(`printf 'define %%s\n' /srv/share/*.xml | virsh -q`)
 }
 
@@ -171,27 +160,13 @@ func (s *site) guestsOf(h *host) []*guest {
 	return slices.DeleteFunc(slices.Clone(s.guests), func(g *guest) bool { return g.home.Load() != h })
 }
 
-// arrival and departure are the commands that make a host the guest's home, and that end this. The
-// hook of release 0.5 starts no services.
-func (g *guest) arrival(h *host) string {
-	if h.old.Load() && !g.atNode {
-		return "systemctl enable --now " + g.units() + "; "
-	}
-	return ""
-}
-
-func (g *guest) departure() string {
-	script := "virsh -q autostart --disable " + g.name
-	if g.site.hadOldRelease && !g.atNode {
-		script += fmt.Sprintf("; ! systemctl -q is-enabled %s || systemctl disable --now %[1]s", g.units())
-	}
-	return script
-}
+// departure is the command after which a host is no longer the guest's home.
+func (g *guest) departure() string { return "virsh -q autostart --disable " + g.name }
 
 // runAt starts the guest unless it runs there, and makes the host its home.
 func (g *guest) runAt(h *host) error {
 	g.home.Store(h)
-	_, err := h.try("%svirsh domstate %s | grep running || virsh -q start %[2]s; virsh -q autostart %[2]s", g.arrival(h), g)
+	_, err := h.try("virsh domstate %s | grep running || virsh -q start %[1]s; virsh -q autostart %[1]s", g)
 	return err
 }
 
@@ -203,11 +178,6 @@ func (g *guest) shutDown() error {
 
 // migrate makes one attempt. Afterwards, settle finds out where the guest is.
 func (g *guest) migrate(to *host, options string) error {
-	if script := g.arrival(to); script != "" {
-		if _, err := to.try("%s", script); err != nil {
-			return err
-		}
-	}
 	_, err := g.home.Load().try("virsh -q migrate --live%s %s qemu+tcp://%s/system", options, g, to)
 	return err
 }

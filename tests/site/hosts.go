@@ -12,7 +12,6 @@ import (
 	"slices"
 	"strconv"
 	"strings"
-	"sync/atomic"
 	"syscall"
 	"time"
 )
@@ -25,9 +24,8 @@ type host struct {
 	site   *site
 	number int
 	name   string
-	cgroup string      // the directory of its control group, which exists while it is on
-	drive  string      // the loop device that is its /dev/sdb
-	old    atomic.Bool // it has release 0.5, whose manual has more work by hand
+	cgroup string // the directory of its control group, which exists while it is on
+	drive  string // the loop device that is its /dev/sdb
 }
 
 func (h *host) String() string  { return h.name }

@@ -25,7 +25,6 @@ func (s *site) install() {
 	s.secrets.key = rand.Text() + rand.Text()
 	each(s.hosts, func(h *host) { h.installPackage(pkg) })
 	first := s.nodes[0]
-	s.hadOldRelease = first.old.Load()
 	together(func() { s.standby.createCluster(1) }, func() {
 		first.createCluster(len(s.servers))
 		each(s.nodes[1:], func(h *host) { h.must("%s", h.joinScript(first)) })
@@ -44,24 +43,17 @@ func (s *site) install() {
 
 func (h *host) installPackage(file string) {
 	h.must("apt-get -y install %s", file)
-	_, err := h.look("sheep --help | grep -w setup")
-	if h.old.Store(err != nil); h.old.Load() {
-		h.must("systemctl try-restart libvirtd") // which then finds the hook
-	}
 	h.must("sed -i 's|^SHEEP_OPTIONS=.*|& --nbd-socket %s --nbd-socket-mode 0660 --nbd-socket-owner :kvm|' /etc/sheepdog/sheep.conf", nodeSocket)
 }
 
 func (h *host) isWitness() bool { return h.site.plan.witness && h == h.site.nodes[2] }
 
 func (h *host) createCluster(copies int) {
-	switch {
-	case h.site.pgs != 0:
+	if h.site.pgs != 0 {
 		h.must("%s\nsheep cluster format --copies %d --pgs %d", h.byHand(), copies, h.site.pgs)
-	case h.old.Load():
-		h.must("%s\nsheep cluster format --copies %d", h.byHand(), copies)
-	default:
-		h.must("sheep setup -f --drive /dev/sdb --copies %d", copies)
+		return
 	}
+	h.must("sheep setup -f --drive /dev/sdb --copies %d", copies)
 }
 
 // joinScript has a new token from a member.
@@ -75,27 +67,21 @@ func (h *host) joinScript(member *host) string {
 		}
 		return fmt.Errorf("no token in %q: %v", said, err)
 	}))
-	switch {
-	case h.old.Load():
-		return h.byHand() + "\nsheep cluster join " + token
-	case h.isWitness():
+	if h.isWitness() {
 		return "sheep setup -f --witness --join " + token
 	}
 	return "sheep setup -f --drive /dev/sdb --join " + token
 }
 
-// byHand starts a node without `sheep setup`.
+// byHand starts a server's node without `sheep setup`.
 func (h *host) byHand() string {
-	drive, options := `blkid /dev/sdb || mkfs.ext4 -q /dev/sdb
+	return `blkid /dev/sdb || mkfs.ext4 -q /dev/sdb
 mkdir -p /var/lib/sheepdog
 grep -q sheepdog /etc/fstab || echo "UUID=$(blkid -s UUID -o value /dev/sdb) /var/lib/sheepdog ext4 defaults,nofail 0 2" >>/etc/fstab
 systemctl daemon-reload
 findmnt /var/lib/sheepdog || mount /var/lib/sheepdog
-`, "--listen "+h.address()
-	if h.isWitness() {
-		drive, options = "", "--witness "+options
-	}
-	return drive + "sed -i 's/--listen 127.0.0.1/" + options + "/' /etc/sheepdog/sheep.conf\nsystemctl enable --now sheep"
+sed -i 's/--listen 127.0.0.1/--listen ` + h.address() + `/' /etc/sheepdog/sheep.conf
+systemctl enable --now sheep`
 }
 
 // configure gives a host what it needs besides its node. The first has the backup timer, which is

@@ -56,9 +56,6 @@ func (s *site) judgeLevels(empty level) {
 		g.endGhost()
 		s.need(g.shutDown())
 	})
-	if s.hadOldRelease {
-		each(s.servers, func(h *host) { h.must("systemctl disable --now sheep-nbd@%s", cdVDI) })
-	}
 	s.standby.must("systemctl stop sheep-mirror")
 	s.nodes[0].must(`sheep mirror end shop -f; sheep cluster set trash-time 0s -f
 sheep vdi delete --with-snapshots --purge -f $(sheep vdi list --raw | cut -d ' ' -f 2 | sort -u)`)

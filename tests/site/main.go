@@ -46,8 +46,8 @@ func main() {
 	flag.DurationVar(&o.duration, "for", 30*time.Minute, "begin new days for so long")
 	flag.IntVar(&o.guests, "guests", 20, "the number of guests")
 	flag.IntVar(&o.pgs, "pgs", 0, "format by hand with so many placement groups; few need less processor time")
-	flag.StringVar(&o.pkg, "package", "", "the package to test: a .deb, or a release such as 0.5 (default: this tree)")
-	flag.StringVar(&o.from, "from", "0.7", "the package from which a third of the sites upgrade: a .deb, a release, or none")
+	flag.StringVar(&o.pkg, "package", "", "the package to test: a .deb, or a release from 0.11 on (default: this tree)")
+	flag.StringVar(&o.from, "from", "last", "the package from which a third of the sites upgrade: a .deb, a release from 0.11 on, last, or none")
 	flag.BoolVar(&o.keepGoing, "keep-going", false, "after a failure, start the guests again and continue")
 	flag.Func("only", "draw only these steps and troubles, separated by commas", func(names string) error {
 		o.only = strings.Split(names, ",")

@@ -38,11 +38,11 @@ func (s *site) packageScript(source string) string {
 		s.need(err)
 		return "deb=" + quoted(file)
 	}
-	return fmt.Sprintf(`release=%s && commit=$(scripts/releases "$release") && deb=$RIG/released/$commit.deb &&
+	return fmt.Sprintf(`commit=$(scripts/releases %s) && deb=$RIG/released/$commit.deb &&
 		mkdir -p "$RIG/released" && (
 			flock 9 && [ -e "$deb" ] && exit
 			mkdir "$W/source" && git archive "$commit" | tar -x -C "$W/source" &&
-				built=$(VERSION=$release.0 outside "$W/source/scripts/package" "$W/source") &&
+				built=$(outside "$W/source/scripts/package" "$W/source") &&
 				mv "$built" "$deb.new" && mv "$deb.new" "$deb" && rm -r "$W/source"
 		) 9>"$deb.lock"`, quoted(source))
 }

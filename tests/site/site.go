@@ -33,13 +33,12 @@ type site struct {
 	standby *host   // the mirror's other cluster, from which backups are checked too
 	guests  []*guest
 
-	hadOldRelease bool
-	secrets       secrets
-	excuses       model.Excuses
-	starved       atomic.Int64 // when this process last had to wait long for a processor, in Unix time
-	lastBoot      atomic.Int64 // of any guest, in Unix time
-	lastNoise     time.Time    // the end of the last day that may have had alarms
-	copies        copies
+	secrets   secrets
+	excuses   model.Excuses
+	starved   atomic.Int64 // when this process last had to wait long for a processor, in Unix time
+	lastBoot  atomic.Int64 // of any guest, in Unix time
+	lastNoise time.Time    // the end of the last day that may have had alarms
+	copies    copies
 }
 
 // tally counts what a run has judged.

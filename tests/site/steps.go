@@ -161,7 +161,7 @@ func makeMistakes(d *day) {
 // startTwice tries to start the day's guest on the other server while it runs.
 func (d *day) startTwice() {
 	if g := d.guest; g.ghost == nil && g.way.disk != vhostDisk { // there the start would wait
-		if _, err := d.other.try("%svirsh -q start %s", g.arrival(d.other), g); err == nil {
+		if _, err := d.other.try("virsh -q start %s", g); err == nil {
 			d.failf("%s was started on a second host while it runs", g)
 			d.other.must("virsh -q destroy %s", g)
 		}
@@ -403,7 +403,6 @@ func upgradeAll(d *day) {
 	for _, h := range d.hosts {
 		d.repeat(h, "sheep cluster wait --healthy")
 		said := h.must("apt-get -y install %s", newPackage)
-		h.old.Store(false)
 		if strings.Contains(said, "not restarted") {
 			d.repeat(h, "/usr/libexec/sheepdog/restart-node")
 		}
