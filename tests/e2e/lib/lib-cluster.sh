@@ -107,6 +107,9 @@ node_vanish() {
 # node_stop N: TERM, the clean way, for which a node gives itself half a minute.
 node_stop() { kill "${node_pid[$1]}"; wait_until 60 gone "${node_pid[$1]}" && wait "${node_pid[$1]}" 2>/dev/null; }
 
+# renew N [old]: node N ends, and starts again, with `old` as an earlier release. Then all is in sync.
+renew() { node_stop "$1" && ${2:-} node_start "$1" && wait_until 60 node_answers "$1" && wait_until 60 healthy "$1"; }
+
 # raft_leader N: the number of the node that leads, as node N knows; empty when there is none.
 raft_leader() { on "${1:-1}" cluster info --json | jq -r '.leader // empty' | sed -nE "s/^$(net_of)\.([0-9]+)(:.*)?$/\1/p"; }
 has_leader() { [ -n "$(raft_leader "$1")" ]; }
