@@ -66,12 +66,22 @@ func (rt *route) parameters(path string) (list []openapi3.ParameterOrRef) {
 	return list
 }
 
+// aliased has the API's names of the types that package manage takes from package health.
+var aliased = map[string]string{
+	"HealthAside": "Aside", "HealthCause": "Cause", "HealthException": "Exception",
+	"HealthExpiry": "Expiry", "HealthForecast": "Forecast", "HealthTally": "Health",
+	"HealthLoss": "Loss", "HealthMetadata": "Metadata", "HealthNoRoom": "NoRoom",
+	"HealthSpare": "Rebuild", "HealthWeakness": "SecurityNote", "HealthLed": "ShardGroup",
+	"HealthShare": "Share", "HealthShortage": "Shortage", "HealthSlowDrive": "SlowDrive",
+	"HealthLimit": "SpaceLimit", "HealthSurvival": "Survival", "HealthWaiting": "Wait",
+}
+
 // schemaName names the API's own types without a prefix.
 func schemaName(t reflect.Type, name string) string {
 	if pkg := path.Base(t.PkgPath()); pkg == "admin" || pkg == "manage" || pkg == "monitor" {
 		return t.Name()
 	}
-	return name
+	return cmp.Or(aliased[name], name)
 }
 
 // adjustField tells the reflector what it cannot see in a field's type.

@@ -32,9 +32,7 @@ func healthOfVDIs(m *state.Map, nodes []Node, vdis []*state.VDI) manage.VDIHealt
 	facts := manage.FactsOf(m, nodes, time.Now())
 	for _, n := range nodes {
 		if n.Self != nil {
-			for _, w := range n.Self.Waits {
-				facts.Waits = append(facts.Waits, health.Waiting(w))
-			}
+			facts.Waits = append(facts.Waits, n.Self.Waits...)
 		}
 	}
 	view, all := health.Assess(facts), manage.VDIHealth{}

@@ -8,10 +8,10 @@ import (
 	"github.com/sheepdog-go/sheepdog/cluster/state"
 )
 
-// Aside is a directory in which a node has set blocks of older copies aside (R34).
+// Aside is a directory with older versions of blocks that no copy can read (R34).
 type Aside struct {
-	Dir   string
-	Roots []uint32 // the families that they belong to
+	Dir   string   `json:"dir"`
+	Roots []uint32 `json:"roots" description:"the first vids of the families that the blocks belong to"`
 }
 
 // AsideWarning is for the removal of a drive or a node, which ends the finding about its directory.

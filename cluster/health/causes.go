@@ -45,8 +45,12 @@ type Evidence struct {
 	LeasesLost int
 }
 
-// Cause says why a node cannot be used. Package manage describes the fields.
-type Cause struct{ Kind, Text, Next string }
+// Cause says why a node cannot be used although it runs.
+type Cause struct {
+	Kind string `json:"kind" enum:"clock,certificate,address,level,lease"`
+	Text string `json:"text" description:"a clause that says what is wrong"`
+	Next string `json:"next" description:"what to do about it"`
+}
 
 // mayBeLost is true for what a machine shows that was installed again at the same address.
 func (c *Cause) mayBeLost() bool { return c.Kind == "address" || c.Kind == "certificate" }

@@ -190,12 +190,22 @@ func (g *group) decodableWithout(gone func(state.NodeID) bool) bool {
 	return len(g.led.Lacking) > 0 && complete >= g.needed || g.led.Spare >= len(g.holders)-left
 }
 
-// Tally counts groups by how well they are. It has the fields of manage.Health.
+// Tally counts groups by how well they are.
 type Tally struct {
-	Groups, Full, Moving, Degraded, Stalled, Waiting, Lost int
-	Copies                                                 int // the most that a pool asks for
-	Undecodable                                            int
-	FewerShards                                            int // the part of Degraded that has all its copies
+	Groups   int `json:"groups"`
+	Full     int `json:"full"`     // all copies in sync, where they shall be
+	Moving   int `json:"moving"`   // all copies in sync, but not yet where they shall be
+	Degraded int `json:"degraded"` // fewer copies in sync than asked for; reads and writes go on
+	Stalled  int `json:"stalled"`  // fewer than min-copies: writes wait, reads go on
+	Waiting  int `json:"waiting"`  // no primary: reads and writes wait
+	// the disks of all who answer have failed under them: reads and writes wait
+	Lost   int `json:"lost"`
+	Copies int `json:"copies"` // the largest number of copies asked for: for the words
+
+	// fewer than K holders are in service: reads of encoded blocks wait
+	Undecodable int `json:"undecodable,omitempty"`
+	// the part of Degraded that has all its copies, and lacks only a holder of shards
+	FewerShards int `json:"fewerShards,omitempty"`
 }
 
 // TallyOf counts the groups of a map, which may lack its VDIs.

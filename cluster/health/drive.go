@@ -54,19 +54,19 @@ func (d *Drive) takes(class string) bool {
 	return d.State == Working && (class == "" || class == d.Class)
 }
 
-// Share is the part of a pool that one drive holds. Its fields are those of manage.Share.
+// Share is the part of a pool that one drive of a node holds.
 type Share struct {
-	Drive   string // its ID; "": the node has not chosen one yet
-	Pool    uint16
-	Groups  int    // that it should hold
-	Coming  int    // those of them that are not in sync
-	Arrived uint64 // bytes that it has of these
-	Leaving int    // groups that are in sync, and move to other nodes
-	Primary uint64 // plain bytes in the groups that the node is primary of
+	Drive   string `json:"drive,omitempty" description:"id; absent: the node has not chosen one yet"`
+	Pool    uint16 `json:"pool"`
+	Groups  int    `json:"groups" description:"that it should hold"`
+	Coming  int    `json:"coming,omitempty" description:"those of them that are not in sync"`
+	Arrived uint64 `json:"arrived,omitempty" description:"bytes that it has of these"`
+	Leaving int    `json:"leaving,omitempty" description:"groups that are in sync, and move to other nodes"`
+	Primary uint64 `json:"primary,omitempty" description:"bytes in the groups that the node is primary of"`
 
-	Encoded uint64 // encoded bytes in those groups, as guests see them
-	Holds   int    // groups whose shards it should hold
-	Shards  uint64 // bytes of the shards that it has
+	Encoded uint64 `json:"encoded,omitempty" description:"bytes of these groups that are encoded, and not part of primary"`
+	Holds   int    `json:"holds,omitempty" description:"groups whose shards it should hold"`
+	Shards  uint64 `json:"shards,omitempty" description:"bytes of the shards that it has"`
 }
 
 // placed is what the map gives one node of one pool.

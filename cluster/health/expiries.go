@@ -20,10 +20,10 @@ const (
 // reminders are the times before the end at which the finding counts as worse.
 var reminders = []time.Duration{7 * 24 * time.Hour, 24 * time.Hour, 0}
 
-// Expiry is the end of one of a node's certificates. manage.Expiry describes the fields.
+// Expiry is the end of a certificate.
 type Expiry struct {
-	Of    string
-	Until time.Time
+	Of    string    `json:"of" enum:"node,authority,nbd,api"`
+	Until time.Time `json:"until"`
 }
 
 // renewals say what each kind of certificate is, and how to renew it.

@@ -119,20 +119,17 @@ type Report struct {
 	Clones, SlowNodes, DetourAddrs []string
 }
 
-// Led is a primary's report of one group.
+// Led is a primary's report of a group whose shards are not known to be complete.
 type Led struct {
-	Group state.GroupID
-	// Pending says that the shards have not been listed since a node or a drive came or went.
-	Pending bool
-	Missing int            // shards that holders in service lack, or that are corrupt
-	Lacking []state.NodeID // those holders
-	Spare   int            // how many more shards its worst stripe can lose
-	// Unreadable are stripes with too few shards: reads of them wait.
-	Unreadable int
-	// Lost are stripes with blocks whose reads fail. Unmovable are those of them that keep a holder
-	// from being replaced.
-	Lost, Unmovable int
-	Problem         string // why the rebuild does not proceed
+	Group      state.GroupID  `json:"group"`
+	Pending    bool           `json:"pending,omitempty" description:"its shards have not been listed since a node or a drive came or went"`
+	Missing    int            `json:"missing,omitempty" description:"shards that holders in service lack, or that are corrupt"`
+	Lacking    []state.NodeID `json:"lacking,omitempty" description:"those holders"`
+	Spare      int            `json:"spare" description:"how many more shards its worst stripe can lose"`
+	Unreadable int            `json:"unreadable,omitempty" description:"stripes with too few shards: reads of them wait"`
+	Lost       int            `json:"lost,omitempty" description:"stripes with blocks whose reads fail, after a forced recovery or too much corruption"`
+	Unmovable  int            `json:"unmovable,omitempty" description:"those of them that keep a holder from being replaced"`
+	Problem    string         `json:"problem,omitempty" description:"why its rebuild does not proceed"`
 }
 
 // report returns the report of a node that is in service and says so; otherwise nil (H2).

@@ -14,17 +14,19 @@ import (
 // This file answers "would it fit?", drive by drive and within the fill limit (R33). Every group is
 // taken to have its pool's mean size.
 
-// Shortage describes the copies that wait for space on a node. Its fields are those of
-// manage.Shortage, and a node's own report has only the first four.
+// Shortage describes the copies that wait for space on a node, because its drives have reached the
+// fill limit and the rules allow no other node that has room.
 type Shortage struct {
-	Node   state.NodeID
-	Class  string // of the drives that they need; "": any
-	Groups int
-	Bytes  uint64
+	Node   state.NodeID `json:"node"`
+	Class  string       `json:"class,omitempty" description:"of the drives that they need; absent: any"`
+	Groups int          `json:"groups"`
+	Bytes  uint64       `json:"bytes" description:"that wait to be copied"`
 
-	Label, Zone string
-	Drives      []string // the node's working drives of the class
-	Missing     uint64   // bytes to free or to add there
+	// The rest is absent in a node's own report.
+	Label   string   `json:"label,omitempty" description:"the node's name and address"`
+	Zone    string   `json:"zone,omitempty"`
+	Drives  []string `json:"drives,omitempty" description:"the node's working drives of the class"`
+	Missing uint64   `json:"missing,omitempty" description:"bytes to free or to add there"`
 }
 
 // Text says how much space is missing, and where.

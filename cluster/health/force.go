@@ -66,22 +66,24 @@ func (f *Facts) lacks() (list []state.Lack) {
 
 // Loss is what a forced recovery takes from a VDI or a snapshot: bytes of its size, written or not.
 type Loss struct {
-	VDI       string
-	Size      uint64
-	Unflushed uint64
-	Older     uint64
-	OlderFrom time.Time
-	OlderTo   time.Time
-	Gone      uint64
+	VDI       string    `json:"vdi"`
+	Size      uint64    `json:"size"`
+	Unflushed uint64    `json:"unflushed" description:"may lack unflushed writes"`
+	Older     uint64    `json:"older" description:"returns to its content between olderFrom and olderTo"`
+	OlderFrom time.Time `json:"olderFrom,omitzero"`
+	OlderTo   time.Time `json:"olderTo,omitzero"`
+	Gone      uint64    `json:"gone" description:"reads as zeros"`
 
-	Undecodable uint64
+	Undecodable uint64 `json:"undecodable,omitempty" description:"reads of its encoded blocks may fail"`
 
-	Restored, Replaced, GivenUp uint64
+	Restored uint64 `json:"restored,omitempty" description:"lost writes that come back from a disputing copy"`
+	Replaced uint64 `json:"replaced,omitempty" description:"later writes that these replace, at most"`
+	GivenUp  uint64 `json:"givenUp,omitempty" description:"lost writes that only a disputing copy has, and that are given up"`
 
-	Mixed    bool
-	Snapshot string
-	Taken    time.Time
-	Backup   time.Time
+	Mixed    bool      `json:"mixed,omitempty" description:"its objects may be of different times"`
+	Snapshot string    `json:"snapshot,omitempty" description:"of a working VDI: its newest snapshot that stays as it was taken"`
+	Taken    time.Time `json:"taken,omitzero" description:"the time of that snapshot"`
+	Backup   time.Time `json:"backup,omitzero" description:"of a working VDI: the time of its newest backup"`
 }
 
 // fate is what force makes of a group.

@@ -110,11 +110,13 @@ func Cloned(node string, clones []string) string {
 	return node + " has the same identity as " + Some(clones) + ", because a node's directory was copied, as in a cloned machine"
 }
 
-// NoRoom is what a node cannot write to its first directory. Package manage describes the fields of
-// this type and of the following ones.
+// NoRoom says what a node cannot write for want of space in its first directory.
 type NoRoom struct {
-	Node, Path, For string
-	Seconds         int
+	Node string `json:"node,omitempty"` // address; absent in a node's own words
+	Path string `json:"path"`
+	// log: what the cluster decides; record: the node's own identity and disks
+	For     string `json:"for"`
+	Seconds int    `json:"seconds"` // for how long that has waited; 0: it is written, to a reserve
 }
 
 // Text says it in a line, with what to do.
@@ -129,11 +131,16 @@ func (r NoRoom) Text() string {
 	return fmt.Sprintf("%s: no space in %s for %s, for %v: the node cannot take part in the cluster; free space there", r.Node, r.Path, what, time.Duration(r.Seconds)*time.Second)
 }
 
-// SlowDrive is a drive that reads and primaries avoid.
+// SlowDrive is a drive that is much slower than its peers, or keeps failing reads. Reads and
+// primaries avoid it.
 type SlowDrive struct {
-	Node, Label, Path, Call string
-	Latency, Peers          time.Duration
-	Errors                  int
+	Node    string        `json:"node,omitempty" description:"address; absent in a node's own report"`
+	Label   string        `json:"label,omitempty" description:"the node's name and address, for people"`
+	Path    string        `json:"path"`
+	Call    string        `json:"call,omitempty" description:"sync or read; absent if it only has errors"`
+	Latency time.Duration `json:"latency,omitempty" description:"nanoseconds"`
+	Peers   time.Duration `json:"peers,omitempty" description:"the median of the other drives of its class"`
+	Errors  int           `json:"errors,omitempty" description:"failed reads within the last hour"`
 }
 
 // Text says it in a line.
@@ -145,14 +152,24 @@ func (d SlowDrive) Text() string {
 		d.Latency.Round(time.Millisecond), d.Peers.Round(10*time.Microsecond))
 }
 
-// Metadata is the state of a node's raft log, its identity and its copy of the cluster map.
+// Metadata is the health of a node's metadata: raft's log, its identity and keys, and its copy of
+// the cluster map.
 type Metadata struct {
-	Node, Fetching, Damage string
-	Different              []string
-	Outvoted               bool
-	FileFaults, MapFaults  int
-	LastFault              string
-	LastFaultAt            time.Time
+	Node string `json:"node,omitempty"` // address; absent in a node's own answer
+	// why the node is fetching raft's log from the others; meanwhile it neither votes nor serves
+	Fetching string `json:"fetching,omitempty"`
+	// what the scrub could not repair
+	Damage string `json:"damage,omitempty"`
+	// addresses of voters whose cluster map differs from this node's
+	Different []string `json:"different,omitempty"`
+	// its cluster map is not the majority's, so it does not serve
+	Outvoted bool `json:"outvoted,omitempty"`
+	// how often a file was damaged, and how often its cluster map was not the majority's
+	FileFaults int `json:"fileFaults"`
+	MapFaults  int `json:"mapFaults"`
+	// the most recent of these
+	LastFault   string    `json:"lastFault,omitempty"`
+	LastFaultAt time.Time `json:"lastFaultAt,omitzero"`
 }
 
 // Repaired reports that nothing is wrong at present.

@@ -19,8 +19,11 @@ type Security struct {
 	OpenProtocol []string // nodes that serve the original protocol without credentials
 }
 
-// Weakness is a way in for strangers, and the step that closes it.
-type Weakness struct{ Text, Next string }
+// Weakness is a weakness of a secure cluster, and what to do about it.
+type Weakness struct {
+	Text string `json:"text"`
+	Next string `json:"next"`
+}
 
 // Openness is the zero value unless the cluster is open. member says that the node has a cluster.
 func (s Security) Openness(m *state.Map, member bool) Weakness {

@@ -53,13 +53,17 @@ type PoolSpace struct {
 
 // Limit is the drive or the zone that will be full first.
 type Limit struct {
-	Zone, Node, Label, Drive string
+	Zone  string `json:"zone,omitempty" description:"set if all drives of this zone will be full at about the same time"`
+	Node  string `json:"node,omitempty" description:"address"`
+	Label string `json:"label,omitempty" description:"the node's name and address, for people"`
+	Drive string `json:"drive,omitempty" description:"path"`
 }
 
 // Forecast extrapolates the growth of the last days.
 type Forecast struct {
-	PerDay             uint64
-	Observed, DaysLeft float64 // days
+	PerDay   uint64  `json:"perDay"`
+	Observed float64 `json:"observedDays"`
+	DaysLeft float64 `json:"daysLeft"`
 }
 
 // SpaceOf computes the space of all pools.

@@ -9,14 +9,15 @@ import (
 	"github.com/sheepdog-go/sheepdog/internal/units"
 )
 
-// Spare says whether the other nodes could take over the copies of the largest node. Its fields
-// are those of manage.Rebuild.
+// Spare says whether the other nodes could take over the copies of a node.
 type Spare struct {
-	Node, Label      string
-	Bytes            uint64
-	Possible, NoNode bool
-	Missing          uint64
-	Zone             string
+	Node     string `json:"node" description:"address"`
+	Label    string `json:"label,omitempty" description:"the node's name and address, for people"`
+	Bytes    uint64 `json:"bytes" description:"on its drives"`
+	Possible bool   `json:"possible"`
+	NoNode   bool   `json:"noNode,omitempty" description:"every node that could take a copy has one already"`
+	Missing  uint64 `json:"missing,omitempty" description:"bytes that other drives lack"`
+	Zone     string `json:"zone,omitempty" description:"the zone that lacks them, if the copies must stay in it"`
 }
 
 // Text says it in a sentence without a final period.

@@ -9,19 +9,19 @@ import (
 
 // Survival says which single losses guests would not notice, as voters and copies are now.
 type Survival struct {
-	Drive      bool
-	Node       bool
-	Zone       bool
-	Text       string
-	Exceptions []Exception
+	Drive      bool        `json:"drive"`
+	Node       bool        `json:"node"`
+	Zone       bool        `json:"zone" description:"without zones, each node is a zone"`
+	Text       string      `json:"text" description:"continues 'Survives the loss of: '"`
+	Exceptions []Exception `json:"exceptions,omitempty"`
 }
 
 // Exception is a loss that would stop guests.
 type Exception struct {
-	Nodes []state.NodeID
-	Zone  string
-	Text  string
-	Next  string
+	Nodes []state.NodeID `json:"nodes,omitempty" description:"each of them alone"`
+	Zone  string         `json:"zone,omitempty"`
+	Text  string         `json:"text"`
+	Next  string         `json:"next" description:"the remedy"`
 }
 
 // exception returns the entry for a zone, or the first one for nodes.

@@ -9,14 +9,21 @@ import (
 	"github.com/sheepdog-go/sheepdog/internal/units"
 )
 
-// Waiting is requests to one VDI that have waited for long. manage.Wait describes the fields.
+// Waiting says what requests to one disk wait for that have waited for more than 10 s. Primaries know
+// it of the requests that they have, and nodes of those that their NBD clients sent.
 type Waiting struct {
-	Node, Disk, For        string
-	Nodes                  []string
-	Detail                 string
-	Reads, Writes, Flushes int
-	Groups                 []uint32
-	Seconds                int
+	Node string `json:"node"`           // address of the one who says so
+	Disk string `json:"disk,omitempty"` // the VDI's name
+	// copies, replicas, takeover, handover, snapshot, resync, disk, lease, primary, answer,
+	// service, session, memory, resent, fill
+	For     string   `json:"for"`
+	Nodes   []string `json:"nodes,omitempty"`  // addresses of those who are waited for
+	Detail  string   `json:"detail,omitempty"` // what the node said that is waited for
+	Reads   int      `json:"reads"`
+	Writes  int      `json:"writes"`
+	Flushes int      `json:"flushes"`
+	Groups  []uint32 `json:"groups,omitempty"`
+	Seconds int      `json:"seconds"` // the longest of them
 }
 
 // findWaits makes one finding of all waits.

@@ -104,12 +104,6 @@ type DriveProbe struct {
 	NeedsJournal bool     `json:"needsJournal,omitempty" description:"ext4 without a journal, which can lose flushed writes"`
 }
 
-// Expiry is the end of a certificate.
-type Expiry struct {
-	Of    string    `json:"of" enum:"node,authority,nbd,api"`
-	Until time.Time `json:"until"`
-}
-
 // Doctor has the node examine its cluster. It changes nothing.
 func (c *Client) Doctor(ctx context.Context, r DoctorRequest) (report DoctorReport, err error) {
 	err = c.Stream(ctx, c.Observer, http.MethodPost, "/v1/doctor", r, &report)

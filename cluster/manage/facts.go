@@ -48,31 +48,27 @@ func FactsOf(m *state.Map, nodes []Node, now time.Time) health.Facts {
 }
 
 func peerOf(m *state.Map, n *Node) health.Peer {
-	p, s := health.Peer{ID: n.ID, UUID: n.UUID, Addr: n.Addr(), Taken: n.Taken, Cause: (*health.Cause)(n.Cause)}, n.Self
+	p, s := health.Peer{ID: n.ID, UUID: n.UUID, Addr: n.Addr(), Taken: n.Taken, Cause: n.Cause}, n.Self
 	if s == nil {
 		p.Refuses = strings.Contains(n.Fault, "connection refused")
 		return p
 	}
 	r := reportOf(s)
-	r.DriveHangs, r.TokensInUse = s.DriveHangs, s.TokensInUse
-	r.Strain, r.Opening = s.Strain, s.Opening
-	if p.Report = r; s.NoRoom != nil {
-		r.NoRoom = new(health.NoRoom(*s.NoRoom))
+	p.Report = r
+	if s.NoRoom != nil {
+		r.NoRoom = new(*s.NoRoom)
 		r.NoRoom.Node = p.Addr
 	}
 	if s.Metadata != nil {
-		r.Metadata = health.Metadata(*s.Metadata)
+		r.Metadata = *s.Metadata
 		r.Metadata.Node = p.Addr
 	}
 	if !s.Clock.IsZero() {
 		r.ClockAhead = new(time.Duration(n.ClockAhead * float64(time.Second)))
 	}
-	for _, x := range s.Certificates {
-		r.Expiries = append(r.Expiries, health.Expiry(x))
-	}
 	for _, d := range s.SlowDrives {
 		d.Node = p.Addr
-		r.SlowDrives = append(r.SlowDrives, health.SlowDrive(d))
+		r.SlowDrives = append(r.SlowDrives, d)
 	}
 	networks := cmp.Or(s.Networks, new(Networks))
 	for _, l := range networks.Listen {
@@ -102,28 +98,13 @@ func reportOf(s *Self) *health.Report {
 	r := &health.Report{Lease: s.Lease, Level: max(s.Level, 1), Lacks: s.Lacks, Doubts: s.Doubts, LacksOld: s.LacksOld, Stalls: s.Stalls, Leader: s.Leader, Formatted: s.Formatted,
 		Listing: s.Listing, Incomplete: s.Incomplete,
 		Formatting: s.Formatting, Damaged: s.Rot.Damaged > 0, Fork: s.Fork, Clones: s.Clones, SlowNodes: s.SlowNodes, DetourAddrs: s.Detours,
-		Crashes: s.Crashes, Trash: s.Trash, Refusing: s.Refusing}
+		Crashes: s.Crashes, Trash: s.Trash, Refusing: s.Refusing, DriveHangs: s.DriveHangs, TokensInUse: s.TokensInUse,
+		Strain: s.Strain, Opening: s.Opening, Expiries: s.Certificates, Shares: s.Shares, Aside: s.Aside, Shortages: s.Shortages, Led: s.Shards}
 	if s.Rescue != nil {
 		r.Successor = s.Rescue.Successor
 	}
 	for _, d := range s.Disks {
 		r.Drives = append(r.Drives, driveOf(d))
-	}
-	if s.Shares != nil {
-		r.Shares = make([]health.Share, len(s.Shares))
-	}
-	for i, x := range s.Shares {
-		r.Shares[i] = health.Share(x)
-	}
-	for _, a := range s.Aside {
-		r.Aside = append(r.Aside, health.Aside(a))
-	}
-	for _, x := range s.Shortages {
-		r.Shortages = append(r.Shortages, health.Shortage(x))
-	}
-	for _, g := range s.Shards {
-		r.Led = append(r.Led, health.Led{Group: g.Group, Pending: g.Pending, Missing: g.Missing, Lacking: g.Lacking, Spare: g.Spare,
-			Unreadable: g.Unreadable, Lost: g.Lost, Unmovable: g.Unmovable, Problem: g.Problem})
 	}
 	return r
 }

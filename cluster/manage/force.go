@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"slices"
-	"time"
 
 	"github.com/sheepdog-go/sheepdog/cluster/health"
 	"github.com/sheepdog-go/sheepdog/cluster/state"
@@ -31,43 +30,14 @@ type ForcePlan struct {
 	Losses  []Loss         `json:"losses,omitempty"`
 }
 
-// Loss is what a forced recovery takes from a VDI or a snapshot: bytes of its size, written or not.
-type Loss struct {
-	VDI       string    `json:"vdi"`
-	Size      uint64    `json:"size"`
-	Unflushed uint64    `json:"unflushed" description:"may lack unflushed writes"`
-	Older     uint64    `json:"older" description:"returns to its content between olderFrom and olderTo"`
-	OlderFrom time.Time `json:"olderFrom,omitzero"`
-	OlderTo   time.Time `json:"olderTo,omitzero"`
-	Gone      uint64    `json:"gone" description:"reads as zeros"`
-
-	Undecodable uint64 `json:"undecodable,omitempty" description:"reads of its encoded blocks may fail"`
-
-	Restored uint64 `json:"restored,omitempty" description:"lost writes that come back from a disputing copy"`
-	Replaced uint64 `json:"replaced,omitempty" description:"later writes that these replace, at most"`
-	GivenUp  uint64 `json:"givenUp,omitempty" description:"lost writes that only a disputing copy has, and that are given up"`
-
-	Mixed    bool      `json:"mixed,omitempty" description:"its objects may be of different times"`
-	Snapshot string    `json:"snapshot,omitempty" description:"of a working VDI: its newest snapshot that stays as it was taken"`
-	Taken    time.Time `json:"taken,omitzero" description:"the time of that snapshot"`
-	Backup   time.Time `json:"backup,omitzero" description:"of a working VDI: the time of its newest backup"`
-}
-
 func forcePlanOf(h health.ForcePlan) ForcePlan {
-	p := ForcePlan{Groups: h.Groups, Shards: h.Shards, Fewer: h.Fewer, Unflushed: h.Unflushed, Older: h.Older, Empty: h.Empty,
-		Untouched: h.Untouched, Incomplete: h.Incomplete, Decided: h.Decided, Missing: h.Missing, Failed: h.Failed, Newer: h.Newer, Drives: h.Drives}
-	for _, l := range h.Losses {
-		p.Losses = append(p.Losses, Loss(l))
-	}
-	return p
+	return ForcePlan{Groups: h.Groups, Shards: h.Shards, Fewer: h.Fewer, Unflushed: h.Unflushed, Older: h.Older, Empty: h.Empty,
+		Untouched: h.Untouched, Incomplete: h.Incomplete, Decided: h.Decided, Missing: h.Missing, Failed: h.Failed, Newer: h.Newer, Drives: h.Drives, Losses: h.Losses}
 }
 
 // Affected lists the first losses, a line each.
 func (p *ForcePlan) Affected() string {
-	h := health.ForcePlan{Incomplete: p.Incomplete}
-	for _, l := range p.Losses {
-		h.Losses = append(h.Losses, health.Loss(l))
-	}
+	h := health.ForcePlan{Incomplete: p.Incomplete, Losses: p.Losses}
 	return h.Affected()
 }
 

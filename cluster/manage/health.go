@@ -8,26 +8,8 @@ import (
 	"github.com/sheepdog-go/sheepdog/cluster/state"
 )
 
-// Health counts groups by how well they are.
-type Health struct {
-	Groups   int `json:"groups"`
-	Full     int `json:"full"`     // all copies in sync, where they shall be
-	Moving   int `json:"moving"`   // all copies in sync, but not yet where they shall be
-	Degraded int `json:"degraded"` // fewer copies in sync than asked for; reads and writes go on
-	Stalled  int `json:"stalled"`  // fewer than min-copies: writes wait, reads go on
-	Waiting  int `json:"waiting"`  // no primary: reads and writes wait
-	// the disks of all who answer have failed under them: reads and writes wait
-	Lost   int `json:"lost"`
-	Copies int `json:"copies"` // the largest number of copies asked for: for the words
-
-	// fewer than K holders are in service: reads of encoded blocks wait
-	Undecodable int `json:"undecodable,omitempty"`
-	// the part of Degraded that has all its copies, and lacks only a holder of shards
-	FewerShards int `json:"fewerShards,omitempty"`
-}
-
 // HealthOf counts the groups of m.
-func HealthOf(m *state.Map) Health { return Health(health.TallyOf(m)) }
+func HealthOf(m *state.Map) Health { return health.TallyOf(m) }
 
 // Recovery is one node in service that is being brought up to date.
 type Recovery struct {
@@ -107,9 +89,6 @@ func (st *Status) MinCopiesWarning() string {
 	}
 	return ""
 }
-
-// Text says it in a line, with what to do.
-func (r *NoRoom) Text() string { return health.NoRoom(*r).Text() }
 
 // JoinTarget is an address from a node's --join.
 type JoinTarget struct {

@@ -4,30 +4,10 @@ import (
 	"cmp"
 	"fmt"
 	"slices"
-	"time"
 
-	"github.com/sheepdog-go/sheepdog/cluster/health"
 	"github.com/sheepdog-go/sheepdog/cluster/state"
 	"github.com/sheepdog-go/sheepdog/internal/units"
 )
-
-// Shortage describes the copies that wait for space on a node, because its drives have reached the
-// fill limit and the rules allow no other node that has room.
-type Shortage struct {
-	Node   state.NodeID `json:"node"`
-	Class  string       `json:"class,omitempty" description:"of the drives that they need; absent: any"`
-	Groups int          `json:"groups"`
-	Bytes  uint64       `json:"bytes" description:"that wait to be copied"`
-
-	// The rest is absent in a node's own report.
-	Label   string   `json:"label,omitempty" description:"the node's name and address"`
-	Zone    string   `json:"zone,omitempty"`
-	Drives  []string `json:"drives,omitempty" description:"the node's working drives of the class"`
-	Missing uint64   `json:"missing,omitempty" description:"bytes to free or to add there"`
-}
-
-// Text says how much space is missing, and where.
-func (s Shortage) Text() string { return health.Shortage(s).Text() }
 
 // AddShortage adds s to the entry of its node and class.
 func AddShortage(list []Shortage, s Shortage) []Shortage {
@@ -37,14 +17,6 @@ func AddShortage(list []Shortage, s Shortage) []Shortage {
 	}
 	list[i].Groups += s.Groups
 	list[i].Bytes += s.Bytes
-	return list
-}
-
-// ShortagesOf sums up the nodes' reports. The largest shortage comes first.
-func ShortagesOf(m *state.Map, nodes []Node) (list []Shortage) {
-	for _, s := range health.ShortagesOf(FactsOf(m, nodes, time.Time{})) {
-		list = append(list, Shortage(s))
-	}
 	return list
 }
 

@@ -3,25 +3,11 @@ package manage
 import (
 	"fmt"
 
-	"github.com/sheepdog-go/sheepdog/cluster/state"
 	"github.com/sheepdog-go/sheepdog/internal/units"
 )
 
 // The cluster map shows which holders are down. Only a group's primary knows of shards that a
 // holder in service lacks, after the loss of a drive or corruption.
-
-// ShardGroup is a primary's report of a group whose shards are not known to be complete.
-type ShardGroup struct {
-	Group      state.GroupID  `json:"group"`
-	Pending    bool           `json:"pending,omitempty" description:"its shards have not been listed since a node or a drive came or went"`
-	Missing    int            `json:"missing,omitempty" description:"shards that holders in service lack, or that are corrupt"`
-	Lacking    []state.NodeID `json:"lacking,omitempty" description:"those holders"`
-	Spare      int            `json:"spare" description:"how many more shards its worst stripe can lose"`
-	Unreadable int            `json:"unreadable,omitempty" description:"stripes with too few shards: reads of them wait"`
-	Lost       int            `json:"lost,omitempty" description:"stripes with blocks whose reads fail, after a forced recovery or too much corruption"`
-	Unmovable  int            `json:"unmovable,omitempty" description:"those of them that keep a holder from being replaced"`
-	Problem    string         `json:"problem,omitempty" description:"why its rebuild does not proceed"`
-}
 
 // ShardStatus sums up the reports of all primaries.
 type ShardStatus struct {

@@ -6,21 +6,6 @@ import (
 	"github.com/sheepdog-go/sheepdog/cluster/state"
 )
 
-// Share is the part of a pool that one drive of a node holds.
-type Share struct {
-	Drive   string `json:"drive,omitempty" description:"id; absent: the node has not chosen one yet"`
-	Pool    uint16 `json:"pool"`
-	Groups  int    `json:"groups" description:"that it should hold"`
-	Coming  int    `json:"coming,omitempty" description:"those of them that are not in sync"`
-	Arrived uint64 `json:"arrived,omitempty" description:"bytes that it has of these"`
-	Leaving int    `json:"leaving,omitempty" description:"groups that are in sync, and move to other nodes"`
-	Primary uint64 `json:"primary,omitempty" description:"bytes in the groups that the node is primary of"`
-
-	Encoded uint64 `json:"encoded,omitempty" description:"bytes of these groups that are encoded, and not part of primary"`
-	Holds   int    `json:"holds,omitempty" description:"groups whose shards it should hold"`
-	Shards  uint64 `json:"shards,omitempty" description:"bytes of the shards that it has"`
-}
-
 // Location is what a node has of a group.
 type Location struct {
 	Drive   string // id; "": the node has not chosen one yet

@@ -41,41 +41,6 @@ type PoolSpace struct {
 // Total is the pool's usable size.
 func (p PoolSpace) Total() uint64 { return p.Used + p.Available }
 
-// SpaceLimit is the drive or the zone that will be full first.
-type SpaceLimit struct {
-	Zone  string `json:"zone,omitempty" description:"set if all drives of this zone will be full at about the same time"`
-	Node  string `json:"node,omitempty" description:"address"`
-	Label string `json:"label,omitempty" description:"the node's name and address, for people"`
-	Drive string `json:"drive,omitempty" description:"path"`
-}
-
-// Text names the limit.
-func (l SpaceLimit) Text() string { return health.Limit(l).Text() }
-
-// Forecast extrapolates the growth of the last days.
-type Forecast struct {
-	PerDay   uint64  `json:"perDay"`
-	Observed float64 `json:"observedDays"`
-	DaysLeft float64 `json:"daysLeft"`
-}
-
-// Text says when the pool will be full.
-func (f Forecast) Text() string { return health.Forecast(f).Text() }
-
-// Rebuild says whether the other nodes could take over the copies of a node.
-type Rebuild struct {
-	Node     string `json:"node" description:"address"`
-	Label    string `json:"label,omitempty" description:"the node's name and address, for people"`
-	Bytes    uint64 `json:"bytes" description:"on its drives"`
-	Possible bool   `json:"possible"`
-	NoNode   bool   `json:"noNode,omitempty" description:"every node that could take a copy has one already"`
-	Missing  uint64 `json:"missing,omitempty" description:"bytes that other drives lack"`
-	Zone     string `json:"zone,omitempty" description:"the zone that lacks them, if the copies must stay in it"`
-}
-
-// Text says it in a sentence without a final period.
-func (r Rebuild) Text() string { return health.Spare(r).Text() }
-
 // For returns the space of VDIs with so many copies and this drive class; 0 and "" mean those of
 // the default pool. If there is no such pool yet, it is estimated from the most similar one. ok is
 // false if no pool uses that class; Client.SpaceFor has an answer then, too.

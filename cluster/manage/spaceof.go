@@ -15,7 +15,7 @@ func SpaceOf(m *state.Map, nodes []Node, now time.Time) Space {
 
 // SpaceIn is the health model's space in the form of the API.
 func SpaceIn(m *state.Map, in health.Space) Space {
-	s := Space{Pools: []PoolSpace{}, Rebuild: (*Rebuild)(in.Rebuild)}
+	s := Space{Pools: []PoolSpace{}, Rebuild: in.Rebuild}
 	for _, id := range in.Silent {
 		s.Silent = append(s.Silent, m.Node(id).Addr)
 	}
@@ -28,7 +28,7 @@ func SpaceIn(m *state.Map, in health.Space) Space {
 	}
 	for _, p := range in.Pools {
 		ps := PoolSpace{Pool: p.ID, Copies: p.Copies, Class: p.Class, Default: p.ID == m.DefaultPool, Encoding: EncodingOf(p.Code),
-			Available: p.Available, FromTrash: p.FromTrash, Used: p.Used, Stored: p.Stored, Provisioned: provisioned[p.ID], Limit: SpaceLimit(p.Limit), Forecast: (*Forecast)(p.Forecast)}
+			Available: p.Available, FromTrash: p.FromTrash, Used: p.Used, Stored: p.Stored, Provisioned: provisioned[p.ID], Limit: p.Limit, Forecast: p.Forecast}
 		if ps.Default {
 			s.Available, s.Pools = ps.Available, slices.Insert(s.Pools, 0, ps)
 		} else {

@@ -75,15 +75,6 @@ type DiskTrouble struct {
 	Fault string `json:"fault,omitempty"`
 }
 
-// NoRoom says what a node cannot write for want of space in its first directory.
-type NoRoom struct {
-	Node string `json:"node,omitempty"` // address; absent in a node's own words
-	Path string `json:"path"`
-	// log: what the cluster decides; record: the node's own identity and disks
-	For     string `json:"for"`
-	Seconds int    `json:"seconds"` // for how long that has waited; 0: it is written, to a reserve
-}
-
 // Epoch is one line of history: who was in service from then on.
 type Epoch struct {
 	Epoch uint64    `json:"epoch"`
@@ -317,12 +308,6 @@ type Rot struct {
 	// objects that this node, as their primary, compared on all replicas
 	Compared uint64 `json:"compared"`
 	Differ   uint64 `json:"differ"` // those that were not equal
-}
-
-// Aside is a directory with older versions of blocks that no copy can read.
-type Aside struct {
-	Dir   string   `json:"dir"`
-	Roots []uint32 `json:"roots" description:"the first vids of the families that the blocks belong to"`
 }
 
 // Space sums a node's disks. A file system with several of them counts once.

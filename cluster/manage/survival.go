@@ -10,39 +10,6 @@ import (
 	"github.com/sheepdog-go/sheepdog/internal/units"
 )
 
-// Survival says which single losses guests would not notice, as voters and copies are now.
-type Survival struct {
-	Drive      bool        `json:"drive"`
-	Node       bool        `json:"node"`
-	Zone       bool        `json:"zone" description:"without zones, each node is a zone"`
-	Text       string      `json:"text" description:"continues 'Survives the loss of: '"`
-	Exceptions []Exception `json:"exceptions,omitempty"`
-}
-
-// Exception is a loss that would stop guests.
-type Exception struct {
-	Nodes []state.NodeID `json:"nodes,omitempty" description:"each of them alone"`
-	Zone  string         `json:"zone,omitempty"`
-	Text  string         `json:"text"`
-	Next  string         `json:"next" description:"the remedy"`
-}
-
-// SurvivalIn returns what the model says of survival.
-func SurvivalIn(v *health.View) Survival {
-	s := Survival{Drive: v.Survives.Drive, Node: v.Survives.Node, Zone: v.Survives.Zone, Text: v.Survives.Text}
-	for _, e := range v.Survives.Exceptions {
-		s.Exceptions = append(s.Exceptions, Exception(e))
-	}
-	return s
-}
-
-// SurvivalOf is what the map alone tells of survival. voters are the UUIDs of raft's voters.
-//
-// Deprecated: it overlooks missing drives and shards. Use Status.Survives.
-func SurvivalOf(m *state.Map, voters []string) Survival {
-	return SurvivalIn(health.Assess(health.Facts{Map: m, Voters: VoterIDs(m, voters)}))
-}
-
 // Formatted is the answer of /v1/format.
 type Formatted struct {
 	OK       bool     `json:"ok"`

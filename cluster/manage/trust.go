@@ -31,12 +31,6 @@ type Security struct {
 	Renew     []Renewal      `json:"renew,omitempty" description:"only for operators and administrators"`
 }
 
-// SecurityNote is a weakness of a secure cluster, and what to do about it.
-type SecurityNote struct {
-	Text string `json:"text"`
-	Next string `json:"next"`
-}
-
 // NodeSecurity is how far a node is with TLS.
 type NodeSecurity struct {
 	Addr  string    `json:"addr"`

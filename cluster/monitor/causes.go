@@ -45,7 +45,7 @@ func (s *Monitor) explain(n *manage.Node, err error) {
 	if n.Self != nil && n.Self.NoRoom == nil {
 		e.LeasesLost = n.Self.LeasesLost
 	}
-	n.Cause = (*manage.Cause)(e.Cause())
+	n.Cause = e.Cause()
 }
 
 // failureOf sorts the error of a request. If the other node refuses, its reason arrives as text.

@@ -122,8 +122,6 @@ func (s *Monitor) factsOf(m *state.Map, self *manage.Self, nodes []manage.Node) 
 func FactsOf(m *state.Map, own *health.Own, nodes []manage.Node, now time.Time) health.Facts {
 	f := manage.FactsOf(m, nodes, now)
 	f.Own, f.Voters = own, manage.VoterIDs(m, own.Voters)
-	for _, w := range waitsOf(nodes) {
-		f.Waits = append(f.Waits, health.Waiting(w))
-	}
+	f.Waits = waitsOf(nodes)
 	return f
 }

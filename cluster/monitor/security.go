@@ -53,10 +53,7 @@ func (s *Monitor) securityFacts(m *state.Map, others ...trust.Report) health.Sec
 
 func (s *Monitor) describeSecurity(m *state.Map, f health.Security) *manage.Security {
 	open := f.Openness(m, s.node.Cluster() != "")
-	sec := &manage.Security{Step: f.Step.String(), Warning: open.Text, Next: open.Next, Exposed: f.Exposed}
-	for _, w := range f.Weaknesses(m) {
-		sec.Notes = append(sec.Notes, manage.SecurityNote(w))
-	}
+	sec := &manage.Security{Step: f.Step.String(), Warning: open.Text, Next: open.Next, Exposed: f.Exposed, Notes: f.Weaknesses(m)}
 	if f.Rotating {
 		sec.Rotation = "prepared"
 	}

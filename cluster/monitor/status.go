@@ -76,10 +76,10 @@ func (s *Monitor) statusOf(m *state.Map, nodes []manage.Node, loads map[string]t
 	view := health.Assess(f)
 	st.Findings, st.Security = withNames(findings(view), st.Names), s.describeSecurity(m, f.Security)
 	if !view.Stale {
-		st.Health, st.Survives, st.Space = manage.Health(view.Groups), new(manage.SurvivalIn(view)), new(manage.SpaceIn(m, view.Space))
+		st.Health, st.Survives, st.Space = view.Groups, new(view.Survives), new(manage.SpaceIn(m, view.Space))
 	}
-	for _, short := range view.Shortages { // the speed so far says nothing of the rest
-		st.Shortages, st.Moving.Seconds = append(st.Shortages, manage.Shortage(short)), -1
+	if len(view.Shortages) > 0 { // the speed so far says nothing of the rest
+		st.Shortages, st.Moving.Seconds = view.Shortages, -1
 	}
 	told := toldOf(view.StatusLine(st.Moving.Words()), st.Names)
 	st.State, st.Is, st.Text, st.Next = told.Is.State(), told.Is, told.Text, told.Next
@@ -134,7 +134,7 @@ func addReports(st *manage.Status, m *state.Map, nodes []manage.Node) {
 
 // metadataOf has one element if a node's metadata needs attention.
 func metadataOf(addr string, self *manage.Self) []manage.Metadata {
-	if self.Metadata == nil || !health.Metadata(*self.Metadata).Matters(time.Now()) {
+	if self.Metadata == nil || !self.Metadata.Matters(time.Now()) {
 		return nil
 	}
 	m := *self.Metadata

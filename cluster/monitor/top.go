@@ -67,7 +67,7 @@ func (s *Monitor) Top(ctx context.Context, m *state.Map, r manage.TopRequest) ([
 	nodes, loads := s.AskServing(ctx, m), s.Traffic(ctx)
 	facts, paused := health.Facts{Map: m}, map[string]float64{}
 	for _, w := range waitsOf(nodes) { // such a VDI may have no traffic
-		facts.Waits, paused[w.Disk] = append(facts.Waits, health.Waiting(w)), 1
+		facts.Waits, paused[w.Disk] = append(facts.Waits, w), 1
 		loads[w.Disk] = loads[w.Disk].Plus(traffic.Load{})
 	}
 	list, guests := []manage.BusyVDI{}, 0.0
