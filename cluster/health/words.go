@@ -7,6 +7,7 @@ import (
 	"strings"
 
 	"github.com/sheepdog-go/sheepdog/cluster/state"
+	"github.com/sheepdog-go/sheepdog/internal/units"
 )
 
 // This file puts operations into words, with commands that are right as printed.
@@ -224,12 +225,7 @@ func titleIn(label string) string {
 }
 
 // Some lists the first of many names.
-func Some(names []string) string {
-	if len(names) > 3 {
-		return fmt.Sprintf("%s and %d more", strings.Join(names[:3], ", "), len(names)-3)
-	}
-	return strings.Join(names, ", ")
-}
+func Some(names []string) string { return units.Some(names, 3) }
 
 // Quote makes one word of a shell's command from a text.
 func Quote(word string) string { return state.Quote(word) }

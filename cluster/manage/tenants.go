@@ -4,7 +4,6 @@ import (
 	"context"
 	"fmt"
 	"slices"
-	"strings"
 
 	"github.com/sheepdog-go/sheepdog/cluster/health"
 	"github.com/sheepdog-go/sheepdog/cluster/state"
@@ -87,7 +86,7 @@ func (m *Manager) CreateTenant(ctx context.Context, r CreateTenantRequest) (Tena
 	}
 	if names := namesOfTenant(now, r.Name); len(names) > 0 && now.Tenant(r.Name) == nil && now.Access.Viewer == "" {
 		if err := m.confirm(AdoptsVDIs, "Tenant %s will own %s, which its users can then read, change and delete: %s.",
-			r.Name, units.Count(len(names), "existing VDI", "existing VDIs"), someOf(names)); err != nil {
+			r.Name, units.Count(len(names), "existing VDI", "existing VDIs"), units.Some(names, namesMax)); err != nil {
 			return Tenant{}, err
 		}
 	}
@@ -130,7 +129,7 @@ func (m *Manager) DeleteTenant(ctx context.Context, r TenantRequest) (Done, erro
 		return Done{}, err
 	}
 	if names := namesOfTenant(now, r.Name); len(names) > 0 {
-		m.warn("", "Its VDIs stay, and only operators manage them now: %s.", someOf(names))
+		m.warn("", "Its VDIs stay, and only operators manage them now: %s.", units.Some(names, namesMax))
 	}
 	return Done{OK: true}, nil
 }
@@ -246,7 +245,7 @@ func (m *Manager) confirmTrashing(ctx context.Context, now *state.Map, cmd state
 		items = append(items, fmt.Sprintf("%s (id %d)", it.Name, it.ID))
 	}
 	if items != nil {
-		m.warn("", "Warning: the tenant's trash is full, so this destroys its oldest items: %s.", someOf(items))
+		m.warn("", "Warning: the tenant's trash is full, so this destroys its oldest items: %s.", units.Some(items, namesMax))
 	}
 	return m.confirm(reason, "%s", text)
 }
@@ -262,14 +261,6 @@ func trashedName(cmd state.Command) string {
 		return cmd.GroupRollback.VDIs[0].Name
 	}
 	return ""
-}
-
-func someOf(names []string) string {
-	text := strings.Join(names[:min(len(names), namesMax)], ", ")
-	if more := len(names) - namesMax; more > 0 {
-		text += fmt.Sprintf(", and %d more", more)
-	}
-	return text
 }
 
 // ForTenant reduces the space to what a tenant may know. view is its user's view of the map. What

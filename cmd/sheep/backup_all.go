@@ -16,6 +16,7 @@ import (
 
 	"github.com/sheepdog-go/sheepdog/cluster/state"
 	"github.com/sheepdog-go/sheepdog/internal/app/cli/output"
+	"github.com/sheepdog-go/sheepdog/internal/units"
 	"github.com/sheepdog-go/sheepdog/vdi/backup"
 	"github.com/sheepdog-go/sheepdog/vdi/backup/archive"
 )
@@ -188,7 +189,7 @@ func (s *shell) restorePlan(ctx context.Context, c *cli.Context, plan *archive.P
 		s.backupWarning(fmt.Sprintf("deleted VDIs are restored too: %v", plan.Doubt))
 	}
 	if len(plan.Skipped) > 0 {
-		s.backupWarning("no run has included these VDIs: " + someNames(plan.Skipped))
+		s.backupWarning("no run has included these VDIs: " + units.Some(plan.Skipped, namesShown))
 	}
 	for _, it := range plan.Deleted {
 		report.add(it, "deleted", nil)
@@ -275,7 +276,7 @@ func (r *restoreReport) failure(of int) error {
 				names = append(names, row.Name)
 			}
 		}
-		return &coded{exitCode(inOneLine(r.failed)), fmt.Sprintf("%d of %d VDIs failed, for the reasons above: %s", len(names), of, someNames(names))}
+		return &coded{exitCode(inOneLine(r.failed)), fmt.Sprintf("%d of %d VDIs failed, for the reasons above: %s", len(names), of, units.Some(names, namesShown))}
 	}
 	if len(r.failed) > namesShown {
 		return fmt.Errorf("%d of %d VDIs failed, among them %w", len(r.failed), of, inOneLine(r.failed[:namesShown]))
@@ -286,7 +287,7 @@ func (r *restoreReport) failure(of int) error {
 func (s *shell) restoreConfig(ctx context.Context, config *archive.Config, to *backup.Target, st output.Style) error {
 	created, err := config.Restore(ctx, to)
 	if len(created) > 0 {
-		s.backupWarning(fmt.Sprintf("these users have no tokens yet: %s; `sheep access token create USER` makes one", someNames(created)))
+		s.backupWarning(fmt.Sprintf("these users have no tokens yet: %s; `sheep access token create USER` makes one", units.Some(created, namesShown)))
 	}
 	if err != nil {
 		return fmt.Errorf("not all settings and users were restored: %s", strings.ReplaceAll(err.Error(), "\n", "; "))
@@ -295,13 +296,6 @@ func (s *shell) restoreConfig(ctx context.Context, config *archive.Config, to *b
 		s.printf("The cluster's settings, users and grants are restored\n")
 	}
 	return nil
-}
-
-func someNames(names []string) string {
-	if len(names) > namesShown {
-		return fmt.Sprintf("%s and %d more", strings.Join(names[:namesShown], ", "), len(names)-namesShown)
-	}
-	return strings.Join(names, ", ")
 }
 
 // sameFile reports whether two streams lead to one terminal, pipe or file.

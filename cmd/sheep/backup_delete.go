@@ -226,6 +226,6 @@ func (s *shell) showDeletion(a archive.Archive, d *archive.ClusterDeletion) {
 			names = append(names, p.Head.Disk)
 		}
 		s.printf("This deletes the newest backups of %s. For %s, the other clusters have only data up to %s.\n",
-			someNames(names), names[0], older[0].Head.Taken.UTC().Format(archive.Stamp))
+			units.Some(names, namesShown), names[0], older[0].Head.Taken.UTC().Format(archive.Stamp))
 	}
 }

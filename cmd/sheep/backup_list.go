@@ -153,7 +153,7 @@ func neverBackedUp(c *cli.Context, m *state.Map, folders []*archive.Folder, late
 		return nil
 	}
 	return []error{accessOf(c).Direct(fmt.Errorf("no run has included %s (%s exempts a VDI)",
-		someNames(names), backup.Suggest("vdi set", []string{names[0], "backup=false"})))}
+		units.Some(names, namesShown), backup.Suggest("vdi set", []string{names[0], "backup=false"})))}
 }
 
 func (s *shell) printPoints(st output.Style, rows []pointRow) error {

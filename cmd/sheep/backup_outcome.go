@@ -13,6 +13,7 @@ import (
 
 	"github.com/sheepdog-go/sheepdog/cluster/manage"
 	"github.com/sheepdog-go/sheepdog/cluster/state"
+	"github.com/sheepdog-go/sheepdog/internal/units"
 	"github.com/sheepdog-go/sheepdog/vdi/backup"
 	"github.com/sheepdog-go/sheepdog/vdi/backup/archive"
 	"github.com/sheepdog-go/sheepdog/vdi/backup/flow"
@@ -58,7 +59,7 @@ func staleCopies(sets []manage.MirrorStatus, copies []string) error {
 		names := slices.DeleteFunc(slices.Clone(set.VDIs), func(name string) bool { return !slices.Contains(copies, name) })
 		if len(names) > 0 && set.Lag != nil && *set.Lag > standbyLagMax.Seconds() {
 			stale = append(stale, fmt.Errorf("the backups of %s hold old data, because mirror set %s has a lag of %s: "+
-				"`sheep mirror status` has the next step", someNames(names), set.Name, set.LagText()))
+				"`sheep mirror status` has the next step", units.Some(names, namesShown), set.Name, set.LagText()))
 		}
 	}
 	return inOneLine(stale)

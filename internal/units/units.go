@@ -135,3 +135,11 @@ func Count(n int, one, many string) string {
 	}
 	return fmt.Sprint(n, " ", many)
 }
+
+// Some lists at most so many names, and counts the others: "a, b and 3 more".
+func Some(names []string, most int) string {
+	if len(names) > most {
+		return fmt.Sprintf("%s and %d more", strings.Join(names[:most], ", "), len(names)-most)
+	}
+	return strings.Join(names, ", ")
+}

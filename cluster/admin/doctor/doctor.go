@@ -15,6 +15,7 @@ import (
 	"github.com/sheepdog-go/sheepdog/cluster/health"
 	"github.com/sheepdog-go/sheepdog/cluster/manage"
 	"github.com/sheepdog-go/sheepdog/cluster/state"
+	"github.com/sheepdog-go/sheepdog/internal/units"
 )
 
 // Facts are what the checks look at.
@@ -141,12 +142,7 @@ func (f *Facts) label(addr string) string {
 // namesMax bounds how many names a finding lists.
 const namesMax = 8
 
-func list(names []string) string {
-	if len(names) > namesMax {
-		return fmt.Sprintf("%s and %d more", strings.Join(names[:namesMax], ", "), len(names)-namesMax)
-	}
-	return strings.Join(names, ", ")
-}
+func list(names []string) string { return units.Some(names, namesMax) }
 
 // span writes a number of seconds with a suitable unit.
 func span(seconds float64) string { return health.Span(time.Duration(seconds * float64(time.Second))) }

@@ -107,7 +107,7 @@ func (p *Plan) checkLostNode(ctx context.Context) error {
 	if p.Cluster != "" || p.request.Join != nil || root == nil || root.Trust == nil || len(root.Others()) == 0 {
 		return nil
 	}
-	had := "this machine had a node in the cluster of " + someOf(root.Others())
+	had := "this machine had a node in the cluster of " + units.Some(root.Others(), namesMax)
 	if p.request.MayJoin || !anyAnswers(ctx, root.Others()) {
 		p.Notes = append(p.Notes, had)
 		return nil
@@ -206,7 +206,7 @@ func (p *Plan) withoutQuorum(ctx context.Context, why error) (Result, error) {
 func (c contents) describeCluster() string {
 	m := c.saved
 	if m == nil && c.keys != nil && c.formerAddr() != "" && len(c.keys.Others()) > 0 {
-		return fmt.Sprintf("cluster %s (with %s)", c.cluster(), someOf(c.keys.Others()))
+		return fmt.Sprintf("cluster %s (with %s)", c.cluster(), units.Some(c.keys.Others(), namesMax))
 	} else if m == nil {
 		return "cluster " + c.cluster()
 	}
@@ -217,16 +217,11 @@ func (c contents) describeCluster() string {
 		}
 	}
 	return fmt.Sprintf("cluster %s (last recorded on %s with %s, on %s)", c.cluster(), c.savedAt.Local().Format(time.DateTime),
-		units.Count(len(m.VDIs), "VDI", "VDIs and snapshots"), someOf(names))
+		units.Count(len(m.VDIs), "VDI", "VDIs and snapshots"), units.Some(names, namesMax))
 }
 
-func someOf(names []string) string {
-	const namesMax = 5
-	if len(names) > namesMax {
-		return strings.Join(names[:namesMax], ", ") + ", and others"
-	}
-	return strings.Join(names, ", ")
-}
+// namesMax bounds how many nodes a sentence names.
+const namesMax = 5
 
 // inTheWay is the error for a node that the operator has to give up first.
 func (p *Plan) inTheWay(why string) error {
