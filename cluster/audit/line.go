@@ -20,11 +20,6 @@ var (
 	unsealedOpening = []byte(`{"time":"`)
 )
 
-func encodeLine(e *Entry) []byte {
-	object, _ := json.Marshal(e) // strings and a time of this era always encode
-	return append(metafile.Seal(object), '\n')
-}
-
 // parseLines calls found for each intact entry of a file. It returns the numbers of the lines that
 // hold anything else, counted from 1.
 func parseLines(text []byte, found func(*Entry)) (damaged []int) {

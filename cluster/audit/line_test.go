@@ -9,17 +9,18 @@ import (
 	"reflect"
 	"slices"
 	"strings"
-	"syscall"
 	"testing"
 	"testing/synctest"
 	"time"
+
+	"github.com/sheepdog-go/sheepdog/cluster/metafile"
 )
 
 // sample returns the lines of n entries, whose actions are their numbers.
 func sample(n int) (lines [][]byte, entries []Entry) {
 	for i := range n {
 		e := Entry{Time: time.Unix(int64(i), 0).UTC(), Kind: Change, User: "ann", Action: fmt.Sprint(i), Detail: `{"crc32c":"{"time":"}` + "\n{"}
-		lines, entries = append(lines, encodeLine(&e)), append(entries, e)
+		lines, entries = append(lines, metafile.Lines(e)), append(entries, e)
 	}
 	return lines, entries
 }
@@ -75,7 +76,7 @@ func TestReadNamesTheDamage(t *testing.T) {
 		dir := t.TempDir()
 		lines, _ := sample(3)
 		lines[1] = bytes.Replace(lines[1], []byte("ann"), []byte("bob"), 1)
-		changes, uses := filepath.Join(dir, changesFile+older), filepath.Join(dir, usesFile)
+		changes, uses := filepath.Join(dir, changesFile+metafile.Older), filepath.Join(dir, usesFile)
 		if err := os.WriteFile(changes, bytes.Join(lines, nil), 0o600); err != nil {
 			t.Fatal(err)
 		}
@@ -89,29 +90,20 @@ func TestReadNamesTheDamage(t *testing.T) {
 	})
 }
 
-// badSector is a file whose second page cannot be read.
-type badSector []byte
-
-func (b badSector) ReadAt(p []byte, off int64) (int, error) {
-	if off < 2*pageBytes && off+int64(len(p)) > pageBytes {
-		return copy(p, b[min(off, pageBytes):pageBytes]), syscall.EIO
-	}
-	return copy(p, b[off:]), nil
-}
-
 func TestBadSectorHidesOnlyItsLines(t *testing.T) {
+	const pageBytes = 4096
 	lines, entries := sample(100)
 	var want []Entry
-	var file badSector
+	var file []byte
 	for i, line := range lines {
 		if len(file)+len(line)-1 <= pageBytes || len(file) >= 2*pageBytes {
 			want = append(want, entries[i])
 		}
 		file = append(file, line...)
 	}
-	text, err := salvage(file, int64(len(file)))
-	if got, damaged := parsed(text); err != syscall.EIO || len(damaged) != 1 || actions(got) != actions(want) {
-		t.Errorf("the entries %s, damage in the lines %v, %v; want %s", actions(got), damaged, err, actions(want))
+	clear(file[pageBytes : 2*pageBytes]) // as metafile.Logs reads it
+	if got, damaged := parsed(file); len(damaged) != 1 || actions(got) != actions(want) {
+		t.Errorf("the entries %s, damage in the lines %v; want %s", actions(got), damaged, actions(want))
 	}
 }
 

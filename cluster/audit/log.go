@@ -5,6 +5,9 @@ import (
 	"log/slog"
 	"sync"
 	"time"
+
+	"github.com/sheepdog-go/sheepdog/cluster/metafile"
+	"github.com/sheepdog-go/sheepdog/objstore/vfs"
 )
 
 const (
@@ -26,7 +29,7 @@ type Config struct {
 type Log struct {
 	cfg   Config
 	wake  chan struct{}
-	files sync.RWMutex // write-held while a file grows, or replaces the older one
+	files *metafile.Logs
 
 	mu       sync.Mutex         // guards what follows
 	queue    map[string][]Entry // by file
@@ -40,6 +43,7 @@ type Log struct {
 func Open(cfg Config) *Log {
 	cfg.FileBytes, cfg.Logger = cmp.Or(cfg.FileBytes, 8<<20), cmp.Or(cfg.Logger, slog.Default())
 	l := &Log{cfg: cfg, wake: make(chan struct{}, 1), queue: map[string][]Entry{}, written: make(chan struct{})}
+	l.files = &metafile.Logs{FS: vfs.OS{}, Dir: cfg.Dir, FileBytes: cfg.FileBytes}
 	go l.run()
 	return l
 }

@@ -11,6 +11,8 @@ import (
 	"testing"
 	"testing/synctest"
 	"time"
+
+	"github.com/sheepdog-go/sheepdog/cluster/metafile"
 )
 
 // In virtual time no wait for the disk runs out, however busy the machine is.
@@ -75,7 +77,7 @@ func TestAFloodPushesOutNoChange(t *testing.T) {
 		}
 		expect(t, l, Filter{User: "first"}, "")
 		expect(t, l, Filter{User: "root"}, "deleteVDI")
-		if info, err := os.Stat(filepath.Join(dir, usesFile+older)); err != nil || info.Size() > 5000 {
+		if info, err := os.Stat(filepath.Join(dir, usesFile+metafile.Older)); err != nil || info.Size() > 5000 {
 			t.Errorf("the older file: %v, %v", info, err)
 		}
 	})

@@ -96,7 +96,7 @@ var floors = []struct {
 	{"cluster/guard", []string{"cluster/trust", "cluster/wire", "cluster/state"}},
 	{"cluster/lead", []string{"cluster/health", "cluster/beat", "cluster/consensus", "cluster/lease", "cluster/gossip", "cluster/retain", "cluster/wire", "cluster/state"}},
 	{"cluster/events", []string{"cluster/health", "cluster/metafile", "cluster/state", "objstore/vfs"}},
-	{"cluster/audit", []string{"cluster/metafile", "cluster/state"}},
+	{"cluster/audit", []string{"cluster/metafile", "cluster/state", "objstore/vfs"}},
 	{"cluster/access", []string{"cluster/door", "objstore", "cluster/audit", "cluster/trust", "cluster/wire", "cluster/state"}},
 	{"cluster/manage", []string{"cluster/rewind", "cluster/events", "cluster/health", "cluster/rescue", "cluster/access", "cluster/audit", "cluster/trust", "cluster/retain", "cluster/wire", "cluster/state", "internal/units"}},
 	{"cluster/monitor", []string{"cluster/admin/traffic", "cluster/events", "cluster/health", "cluster/manage", "cluster/rescue", "cluster/beat", "cluster/trust", "cluster/state"}},
