@@ -21,34 +21,27 @@ func utf16Of(text string, mark bool) string {
 
 func TestLines(t *testing.T) {
 	for name, text := range map[string]string{
-		"plain": "größe a\nb\n", "Windows": "größe a\r\nb\r\n", "mark": "\xef\xbb\xbfgröße a\nb", "UTF-16": utf16Of("größe a\r\nb\r\n", true),
+		"plain": "größe a\nb", "Windows": "größe a\r\nb", "mark": "\xef\xbb\xbfgröße a\nb", "CR alone": "größe a\rb",
+		"UTF-16": utf16Of("größe a\r\nb", true), "UTF-16 without a mark": utf16Of("größe a\nb", false),
 	} {
-		var got []string
-		lines := Lines(strings.NewReader(text))
-		for lines.Scan() {
-			got = append(got, lines.Text())
-		}
-		if lines.Err() != nil || strings.Join(got, "|") != "größe a|b" {
-			t.Errorf("%s: %q, %v", name, got, lines.Err())
+		got, err := Lines(strings.NewReader(text))
+		if err != nil || strings.Join(got, "|") != "größe a|b" {
+			t.Errorf("%s: %q, %v", name, got, err)
 		}
 	}
-	lines := Lines(strings.NewReader(utf16Of("a b\n", false)))
-	if lines.Scan() || lines.Err() == nil || !strings.Contains(lines.Err().Error(), "UTF-8") {
-		t.Errorf("UTF-16 without a mark: %q, %v", lines.Text(), lines.Err())
-	}
-	lines = Lines(strings.NewReader("host1 vm1\rhost2 vm2\r"))
-	if lines.Scan() || lines.Err() == nil || !strings.Contains(lines.Err().Error(), "CR alone") {
-		t.Errorf("lines that end with CR: %q, %v", lines.Text(), lines.Err())
+	for text, want := range map[string]string{"QFI\xfb\x00\x00": "UTF-8", strings.Repeat("a", tableBytesMax+1): "64 MiB"} {
+		if _, err := Lines(strings.NewReader(text)); err == nil || !strings.Contains(err.Error(), want) {
+			t.Errorf("%.10q: %v", text, err)
+		}
 	}
 }
 
 func FuzzLines(f *testing.F) {
 	f.Add("\xff\xfea\x00\n\x00")
 	f.Fuzz(func(t *testing.T, text string) {
-		for lines := Lines(strings.NewReader(text)); lines.Scan(); {
-			if strings.ContainsAny(lines.Text(), "\n\x00") {
-				t.Errorf("%q", lines.Text())
-			}
+		lines, _ := Lines(strings.NewReader(text))
+		if strings.ContainsAny(strings.Join(lines, ""), "\r\n\x00") {
+			t.Errorf("%q", lines)
 		}
 	})
 }

@@ -47,9 +47,13 @@ func ReadAccess(file string) (*Access, error) {
 
 func parseAccess(r io.Reader) (*Access, error) {
 	a := new(Access)
-	lines := textfile.Lines(r)
-	for n := 1; lines.Scan(); n++ {
-		words, err := words(lines.Text())
+	lines, err := textfile.Lines(r)
+	if err != nil {
+		return nil, err
+	}
+	for i, line := range lines {
+		n := i + 1
+		words, err := words(line)
 		switch {
 		case err != nil:
 			return nil, fmt.Errorf("line %d: %w", n, err)
@@ -60,7 +64,7 @@ func parseAccess(r io.Reader) (*Access, error) {
 			a.lines = append(a.lines, accessLine{words[0], words[1:]})
 		}
 	}
-	return a, lines.Err()
+	return a, nil
 }
 
 // words splits a line. One that has spaces in it begins and ends with a double quote.

@@ -7,8 +7,6 @@
 package nbdtab
 
 import (
-	"bufio"
-	"errors"
 	"fmt"
 	"io"
 	"io/fs"
@@ -57,16 +55,13 @@ func Read(file string) (Table, error) {
 }
 
 func parse(r io.Reader) (t Table, err error) {
-	lines, n := textfile.Lines(r), 1
-	for ; lines.Scan(); n++ {
-		if words := split(lines.Text()); len(words) > 0 {
-			t = append(t, Line{n, words[0], words[1:]})
+	lines, err := textfile.Lines(r)
+	for i, line := range lines {
+		if words := split(line); len(words) > 0 {
+			t = append(t, Line{i + 1, words[0], words[1:]})
 		}
 	}
-	if errors.Is(lines.Err(), bufio.ErrTooLong) {
-		return t, fmt.Errorf("line %d is too long", n)
-	}
-	return t, lines.Err()
+	return t, err
 }
 
 // Find returns the line of a name, with or without systemd's escapes in either. Its error wraps
