@@ -164,7 +164,7 @@ func (c *Client) endUnheld(m *state.Map) {
 		}
 		k.ending[ses.ID] = struct{}{}
 		_, parted := k.parted[ses.ID]
-		c.spawn(func() { c.endSession(ses.ID, !parted && !ses.Read && m.AtLevel(2)) })
+		c.spawn(func() { c.endSession(ses.ID, !parted && !ses.Read) })
 	}
 	maps.DeleteFunc(k.parted, func(id uint64, _ struct{}) bool { return id < m.NextSess && m.Session(id) == nil })
 }

@@ -45,7 +45,6 @@ type Config struct {
 	Portal bool
 
 	// Ticket, if set, lets the client write a VDI only while one of its attributes has this value.
-	// It applies to the sessions that are opened from level 8 on.
 	Ticket string
 
 	ID     string       // who this client is, unique per process; default: random

@@ -60,7 +60,7 @@ func (c *Client) sendTo(p *call, m *state.Map, g *state.Group, b *wire.Batch) {
 	r := &p.req
 	r.Term = g.Term
 	r.IO.Vid, r.IO.Gen, r.IO.SessGen, r.IO.Index = id.vid, id.gen, id.sessGen, max(id.index, p.s.barrier.Load())
-	p.markWorking(m, id)
+	p.markWorking(id)
 	r.Status, r.Done, r.Message, r.Came = 0, wire.Done{}, "", 0
 	r.Extents, r.Mark = r.Extents[:0], wire.Mark{}
 	p.node, p.inc, p.resumes = g.Primary.Node, g.Primary.Inc, g.Resumes

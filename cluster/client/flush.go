@@ -78,7 +78,7 @@ func (s *session) begin(r *round, b *wire.Batch) {
 	upTo := s.changes.acks
 	list := make([]*groupFlush, 0, len(groups))
 	var others []*groupFlush // for the sake of other clients alone
-	polls := len(groups) >= pollMin && s.c.Map().AtLevel(wire.FlushPollLevel)
+	polls := len(groups) >= pollMin
 	for _, sg := range groups {
 		f := groupFlushes.Get().(*groupFlush)
 		f.begin(s, f)

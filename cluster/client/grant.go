@@ -47,7 +47,8 @@ func (c *Client) newWriter(ctx context.Context, o *opening) (*session, error) {
 	if v == nil {
 		return nil, fmt.Errorf("vid %06x no longer exists: %w", ses.Vid, syscall.EIO)
 	}
-	if o.resumes != 0 && !follows(ses.Gen, o.resumes, v.Shared) && !v.Continues(o.resumes) { // only below level 6
+	// The cluster does not check this if it has returned a session that we had already.
+	if o.resumes != 0 && !follows(ses.Gen, o.resumes, v.Shared) && !v.Continues(o.resumes) {
 		return nil, errOvertaken
 	}
 	return c.newSession(m, v, ses, o.name, o.guest, false), nil
@@ -64,28 +65,13 @@ func follows(granted, last uint64, shared bool) bool {
 // opens is the command that opens a session.
 func (c *Client) opens(name string, w wish) *state.Command {
 	open := &state.OpenSess{Name: name, Client: c.cfg.ID, Holder: c.holder(), Owner: c.cfg.Owner, Take: w.take, Portal: c.cfg.Portal,
-		Guest: c.label(w.guest)}
-	m := c.Map()
-	if m.AtLevel(8) {
-		open.Ticket = c.cfg.Ticket
-	}
-	switch v := m.Working(name); {
-	case w.resumes == 0:
-		open.Tentative = w.tentative && m.AtLevel(7)
-	case m.AtLevel(6):
+		Guest: w.guest, Ticket: c.cfg.Ticket}
+	if w.resumes == 0 {
+		open.Tentative = w.tentative
+	} else {
 		open.Resumes, open.Identity = w.resumes, w.identity
-	case v != nil && v.Handover != nil: // older levels know the source of a migration by its owner
-		open.Owner = v.Handover.From
 	}
 	return c.command(func(cmd *state.Command) { cmd.OpenSess = open })
-}
-
-// label is a session's Guest as far as the cluster's level has it.
-func (c *Client) label(guest string) string {
-	if !c.Map().AtLevel(6) {
-		return ""
-	}
-	return guest
 }
 
 // grant proposes a session and waits until the map here holds it. Proposing a command again tells
@@ -140,7 +126,7 @@ func (c *Client) command(fill func(*state.Command)) *state.Command {
 	return cmd
 }
 
-// newSession begins a session that the cluster granted, or without one a reader's view (level 1).
+// newSession begins a session that the cluster granted.
 func (c *Client) newSession(m *state.Map, v *state.VDI, ses *state.Session, name, guest string, snap bool) *session {
 	pool := m.Pool(v.Pool)
 	s := &session{c: c, users: 1}
@@ -149,20 +135,18 @@ func (c *Client) newSession(m *state.Map, v *state.VDI, ses *state.Session, name
 	s.groups.at = make([]atomic.Pointer[sgroup], pool.PGs)
 	s.groups.followed, s.groups.coveredAt = m.Index, m.Index
 	id := &ident{vid: v.Vid, gen: v.Gen, size: v.Size, name: v.Name, working: v.SnapID == 0, index: m.Index, trace: v.Trace()}
-	if ses != nil {
-		id.sess, id.sessGen = ses.ID, ses.Gen
-	}
-	if ses != nil && ses.Fills {
+	id.sess, id.sessGen = ses.ID, ses.Gen
+	if ses.Fills {
 		s.fills, id.sessGen = true, ses.ID
 	}
-	if ses != nil && !ses.Read {
+	if !ses.Read {
 		s.writer = true
 		s.shared = v.Shared
 		s.confirmation.needed.Store(v.Tentative())
 		// Also with the first generation: a client that asks again is granted the session it has.
 		s.flushes.inherit = true
 	}
-	if ses != nil && ses.Heir {
+	if ses.Heir {
 		s.heir = &heir{gen: v.SessGen}
 	}
 	s.ident.Store(id)

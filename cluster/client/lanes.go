@@ -63,7 +63,7 @@ func (p *call) chooseLane() int {
 		bulk = ok && f.bulk
 	}
 	first, own := c.lanes.Of(0, bulk), c.lanes.Of(p.group().Index(), bulk)
-	if c.lanes > 1 && !bulk && c.Map().AtLevel(wire.SpreadLevel) {
+	if c.lanes > 1 && !bulk {
 		own = c.spread.Lanes().Of(p.group().Index(), false)
 	}
 	if c.lanes == 1 || c.cfg.Local != nil {
@@ -102,7 +102,7 @@ func (p *peer) connected() bool {
 
 // helloFlags marks a further lane as spare, unless a request is bound to it. mu is held.
 func (p *peer) helloFlags() uint8 {
-	if p.lane%int(p.c.lanes) == 0 || p.c.cfg.Local != nil || p.waiting.n > 0 || !p.c.Map().AtLevel(6) {
+	if p.lane%int(p.c.lanes) == 0 || p.c.cfg.Local != nil || p.waiting.n > 0 {
 		return 0
 	}
 	return wire.FlagSpare

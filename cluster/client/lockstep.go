@@ -69,7 +69,7 @@ func (s *session) foresee(p *piece) {
 	}
 	// A write with FUA is its own flush. It is a bulk writer's if others are under way.
 	alone := fua && !s.fills && s.changes.under.n == 0 && p.op.Len <= objstore.SoonBytesMax
-	if r.Kind == wire.KindWrite && (alone || l.soon()) && s.c.Map().AtLevel(wire.SoonLevel) {
+	if r.Kind == wire.KindWrite && (alone || l.soon()) {
 		r.Flags |= wire.FlagSoon
 	}
 }

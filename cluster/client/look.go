@@ -86,7 +86,7 @@ func (op *Op) looksBy() *state.Map {
 	switch {
 	case op.Kind != wire.KindExtents && !changes:
 	case changes && s.shared: // done once (changeid.go), which all replicas have to know
-	case m.AtLevel(2) && !s.losses.any.Load() && s.wholeAt(m):
+	case !s.losses.any.Load() && s.wholeAt(m):
 		return m
 	}
 	return nil
@@ -148,7 +148,7 @@ func (l *look) question(m *state.Map, g *state.Group) *call {
 	r := &q.req
 	r.Kind, r.Group = wire.KindVacant, uint32(g.ID)
 	r.IO = wire.IO{Key: uint64(s.root)<<32 | uint64(l.first), Len: l.n}
-	if since := l.op.Since; l.op.Kind == wire.KindExtents && since.Vid != 0 && m.AtLevel(3) {
+	if since := l.op.Since; l.op.Kind == wire.KindExtents && since.Vid != 0 {
 		r.IO.SetSince(since.Vid, since.Gen)
 	}
 	r.Dst = make([]byte, wire.VacantBytes(l.n))

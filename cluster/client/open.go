@@ -25,17 +25,17 @@ type OpenOptions struct {
 	// Guest says for which process or device it is opened, for people.
 	Guest string
 	// Resume is the Generation of a Disk that another Client had. The VDI with this Identity is
-	// opened only if nobody has had it since, other than tentatively. From level 6 on, that ends
-	// the VDI's present session.
+	// opened only if nobody has had it since, other than tentatively. That ends the VDI's present
+	// session.
 	Resume uint64
 	// Heir opens a VDI only if it is being handed over to this Client, even if it has no writer.
 	Heir bool
 	// Tentative is for a user that may only read. Until its first change, the VDI's earlier writer
-	// may resume, and this Disk then fails. It has no effect below level 7. An open without it
-	// confirms the session that it joins or resumes.
+	// may resume, and this Disk then fails. An open without it confirms the session that it joins
+	// or resumes.
 	Tentative bool
 	// Pins, with ReadOnly, keeps the VDI from being deleted, rolled back or restored. It takes
-	// effect from level 9 on, and only for a Client that may write the VDI.
+	// effect only for a Client that may write the VDI.
 	Pins bool
 }
 
@@ -71,7 +71,7 @@ func (c *Client) Open(ctx context.Context, name, snap string, o OpenOptions) (*D
 // open gets the session for a VDI that was found in m.
 func (c *Client) open(ctx context.Context, m *state.Map, v *state.VDI, name, snap string, o OpenOptions) (*Disk, error) {
 	if snap != "" || o.ReadOnly || v.State == state.Frozen {
-		return c.openReader(ctx, m, v, name, snap, o)
+		return c.openReader(ctx, name, snap, o)
 	}
 	var s *session
 	var err error

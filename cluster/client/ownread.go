@@ -34,7 +34,7 @@ func (c *Client) readOwn(p *call, m *state.Map, g *state.Group, b *wire.Batch) b
 	node := c.nearest(m, g)
 	own, inProcess := c.cfg.Local.(wire.OwnReader)
 	inProcess = inProcess && node == c.cfg.LocalNode
-	if node == state.NoNode || !inProcess && !m.AtLevel(4) {
+	if node == state.NoNode {
 		return false
 	}
 	r.Flags |= wire.FlagMark
@@ -50,7 +50,7 @@ func (c *Client) readOwn(p *call, m *state.Map, g *state.Group, b *wire.Batch) b
 			c.peer(node, p.lane()).connectOwn(m)
 		}
 		// A large read is worth a round trip that fetches only the mark.
-		if p.ownTry == ownUntried && r.IO.Len >= wire.BulkBytes && m.AtLevel(4) {
+		if p.ownTry == ownUntried && r.IO.Len >= wire.BulkBytes {
 			r.Flags |= wire.FlagProbe
 		}
 		return false

@@ -13,33 +13,26 @@ import (
 	"github.com/sheepdog-go/sheepdog/internal/wait"
 )
 
-// Readers have sessions with raft too, from level 2 on. What they read stays whole until the last
-// of them has gone, though it be deleted meanwhile. A reader does not wait for its session while it
-// reads: where it has none, or lost it with its node's lease, it gets another behind the requests.
+// Readers have sessions with raft too. What they read stays whole until the last of them has gone,
+// though it be deleted meanwhile. A reader does not wait for its session while it reads: where it
+// has lost it with its node's lease, it gets another behind the requests.
 
-// openReader opens a VDI or a snapshot that was found in m.
-func (c *Client) openReader(ctx context.Context, m *state.Map, v *state.VDI, name, snap string, o OpenOptions) (*Disk, error) {
+// openReader opens a VDI or a snapshot.
+func (c *Client) openReader(ctx context.Context, name, snap string, o OpenOptions) (*Disk, error) {
 	export := exportName(name, snap)
-	if !m.AtLevel(2) {
-		return &Disk{s: c.newSession(m, v, nil, export, o.Guest, snap != ""), readOnly: true}, nil
-	}
 	defer c.asked(c.asks())
 	open := c.opensReaderFor(o.Guest, name, snap, false)
-	open.OpenRead.Pins = o.Pins && m.AtLevel(9)
+	open.OpenRead.Pins = o.Pins
 	ses, m, err := c.grant(ctx, open)
 	if err != nil {
 		return nil, fmt.Errorf("open %s: %w", export, err)
 	}
-	v = m.VDI(ses.Vid)
+	v := m.VDI(ses.Vid)
 	if err := o.meant(v.Identity(), name, snap); err != nil { // deleted and made anew just now
 		return nil, err
 	}
 	s := c.newSession(m, v, ses, export, o.Guest, snap != "")
-	if o.Pins && snap == "" {
-		s.askedPin.Store(open.OpenRead.Pins)
-		s.pins.Store(true)
-		c.refollow() // the level may have been raised just now
-	}
+	s.pins.Store(o.Pins && snap == "")
 	return &Disk{s: s, readOnly: true}, nil
 }
 
@@ -50,7 +43,7 @@ func (c *Client) opensReader(name, snap string, heir bool) *state.Command {
 func (c *Client) opensReaderFor(guest, name, snap string, heir bool) *state.Command {
 	return c.command(func(cmd *state.Command) {
 		cmd.OpenRead = &state.OpenRead{Name: name, Snap: snap, Client: c.cfg.ID, Holder: c.holder(), Owner: c.cfg.Owner, Heir: heir,
-			Guest: c.label(guest), Tentative: heir && program.In(guest).IsTool() && c.Map().AtLevel(8)}
+			Guest: guest, Tentative: heir && program.In(guest).IsTool()}
 	})
 }
 
@@ -61,11 +54,7 @@ func (s *session) readable(m *state.Map, ses *state.Session) *state.VDI {
 		s.followHandover(m, ses)
 	}
 	if ses != nil {
-		v := m.VDI(ses.Vid)
-		if s.pins.Load() && !s.askedPin.Load() && m.AtLevel(9) && v.State <= state.Closing {
-			s.renewReader(v)
-		}
-		return v
+		return m.VDI(ses.Vid)
 	}
 	v := m.VDI(s.ident.Load().vid)
 	if !s.snap { // whatever snapshots were taken, and deleted, meanwhile
@@ -74,13 +63,13 @@ func (s *session) readable(m *state.Map, ses *state.Session) *state.VDI {
 	if v == nil || v.State == state.Deleted || v.Identity() != s.identity {
 		return nil
 	}
-	if m.AtLevel(2) && !s.tookOver(m) {
+	if !s.tookOver(m) {
 		s.renewReader(v)
 	}
 	return v
 }
 
-// renewReader gets a session for a reader that has none, or whose session is older than pins.
+// renewReader gets a session for a reader that has none.
 func (s *session) renewReader(v *state.VDI) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -95,7 +84,7 @@ func (s *session) renewReader(v *state.VDI) {
 	s.lapsed.renewing = c.spawn(func() {
 		defer c.asked(c.asks())
 		open := c.opensReaderFor(s.guest, v.Name, snap, s.heir != nil && v.Handover != nil)
-		open.OpenRead.Pins = s.pins.Load() && c.Map().AtLevel(9)
+		open.OpenRead.Pins = s.pins.Load()
 		ses, _, err := c.grant(s.ctx, open)
 		if s.heir != nil && errors.Is(err, syscall.EBUSY) { // it is the heir no more
 			ses, _, err = c.grant(s.ctx, c.opensReaderFor(s.guest, v.Name, snap, false))
@@ -112,7 +101,6 @@ func (s *session) renewReader(v *state.VDI) {
 			now := *old
 			now.sess = ses.ID
 			if s.ident.CompareAndSwap(old, &now) {
-				s.askedPin.Store(open.OpenRead.Pins)
 				break
 			}
 		}
@@ -121,11 +109,11 @@ func (s *session) renewReader(v *state.VDI) {
 
 // markWorking has the primary refuse a reader's request if a snapshot has taken its vid, which then
 // lacks the later writes. A writer's generation has the same effect.
-func (p *call) markWorking(m *state.Map, id *ident) {
+func (p *call) markWorking(id *ident) {
 	if p.s.writer || p.s.snap || p.changes() {
 		return
 	}
-	if p.req.Flags &^= wire.FlagWorking; id.working && m.AtLevel(9) {
+	if p.req.Flags &^= wire.FlagWorking; id.working {
 		p.req.Flags |= wire.FlagWorking
 	}
 }

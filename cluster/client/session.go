@@ -39,8 +39,7 @@ type session struct {
 
 	away atomic.Bool // its last user will continue through another client (Disk.Leave)
 
-	pins     atomic.Bool // OpenOptions.Pins
-	askedPin atomic.Bool // its session was requested with that; an unlock may have ended the pin
+	pins atomic.Bool // OpenOptions.Pins
 
 	windowed int64 // calls in all of its windows; the client's windows.mu guards it
 

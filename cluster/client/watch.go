@@ -67,8 +67,8 @@ type WatchConfig struct {
 	ID     string // the client whose sessions are kept alive; "": none
 	Logger *slog.Logger
 	// Disks are the names of the only VDIs that the client uses; none: it follows the whole map.
-	// From level 6 on, the map then has only these disks (state.Map.DiskView), whatever names they
-	// get later, and changes of other disks cost the client next to nothing.
+	// The map then has only these disks (state.Map.DiskView), whatever names they get later, and
+	// changes of other disks cost the client next to nothing.
 	Disks []string
 	// Known adds disks to these by their state.VDI.Disk, since they may have been renamed.
 	Known []uint64
@@ -450,7 +450,7 @@ func (s *watchStream) run(addr string) error {
 			<-s.ended
 			return ErrClosed
 		case <-s.w.awaits:
-			if s.scoped.Load() { // an older node would take it for another watch
+			if s.scoped.Load() { // otherwise the node sends every change anyway
 				want := wire.Moved{Index: s.w.awaited.Load()}
 				conn.Send(&wire.Header{Kind: wire.KindWatch, Flags: wire.FlagAwait}, want.Append(nil), nil, nil)
 				conn.Flush()

@@ -4,17 +4,12 @@ import (
 	"encoding/binary"
 	"fmt"
 
-	"github.com/sheepdog-go/sheepdog/cluster/replica/internal/copier"
 	"github.com/sheepdog-go/sheepdog/cluster/wire"
 	"github.com/sheepdog-go/sheepdog/objstore"
 )
 
 // Two copies have the same version of a block if neither has changed it since an entry that both
 // have (R34). The ages of a layer (store rule 34) show that without reading the block.
-
-// olderLevel is the cluster level from which nodes tell ages, keep outdated copies until their
-// primary has no use for them, and write objects off.
-const olderLevel = 6
 
 // agesBytes is the size of objstore.Ages on the wire: Merged, and then Written and Sources of each
 // block.
@@ -29,9 +24,6 @@ func (o *objectHere) Ages(vid objstore.Vid) (*objstore.Ages, error) {
 }
 
 func (o *objectThere) Ages(vid objstore.Vid) (*objstore.Ages, error) {
-	if !o.l.e.agreed().AtLevel(olderLevel) {
-		return o.agesByVersion(vid)
-	}
 	m := wire.Block{Key: uint64(o.key), Vid: uint32(vid)}
 	answer, err := o.ask(wire.KindAges, 0, m.Append(nil), nil, nil)
 	switch {
@@ -44,22 +36,6 @@ func (o *objectThere) Ages(vid objstore.Vid) (*objstore.Ages, error) {
 	for b := range a.Written {
 		a.Written[b] = binary.LittleEndian.Uint64(answer.Meta[8+16*b:])
 		a.Sources[b] = objstore.Source(binary.LittleEndian.Uint64(answer.Meta[16+16*b:]))
-	}
-	return a, nil
-}
-
-// agesByVersion is what every release can tell: no block is younger than its object.
-func (o *objectThere) agesByVersion(vid objstore.Vid) (*objstore.Ages, error) {
-	u, _, err := o.Part(copier.OneLayer(vid))
-	if isBad(err) {
-		return nil, nil
-	}
-	if err != nil || u == nil || !copier.HasLayer(u, vid) {
-		return nil, err
-	}
-	a := &objstore.Ages{Merged: u.Version.LSN}
-	for b := range a.Written {
-		a.Written[b] = u.Version.LSN
 	}
 	return a, nil
 }

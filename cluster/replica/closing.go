@@ -46,7 +46,7 @@ func (c *closings) mapChanged(m *state.Map) {
 // covered reports whether the job of another VDI flushes and reports the same groups for the same
 // command. One job for a batch of 32 shortens the guests' pause (bench minutely).
 func covered(m *state.Map, d *state.VDI) bool {
-	return m.AtLevel(5) && slices.ContainsFunc(m.Together(d), func(o *state.VDI) bool {
+	return slices.ContainsFunc(m.Together(d), func(o *state.VDI) bool {
 		return o.Vid < d.Vid && slices.Equal(m.PoolsOf(o), m.PoolsOf(d))
 	})
 }

@@ -4,7 +4,6 @@ import (
 	"bytes"
 	"encoding/binary"
 	"errors"
-	"math"
 	"time"
 
 	"github.com/sheepdog-go/sheepdog/cluster/events"
@@ -52,15 +51,13 @@ func (g *group) syncStart(c *wire.Conn, f *wire.Frame, b *wire.Batch) {
 		return
 	}
 	var theirs history
-	if theirs.Parse(f.Meta) != nil || f.Flags&flagHistory == 0 && len(theirs.Terms) > 0 {
-		g.deny(c, f, wire.StatusInvalid, []byte("a resync begins after one number"), b)
+	if theirs.Parse(f.Meta) != nil || f.Flags&flagHistory == 0 {
+		g.deny(c, f, wire.StatusInvalid, []byte("a resync begins with the primary's history"), b)
 		return
 	}
-	if f.Flags&flagHistory != 0 {
-		if err := g.checkHistory(g.local.data, f.Term, &theirs); err != nil {
-			g.deny(c, f, wire.StatusBusy, []byte(err.Error()), b)
-			return
-		}
+	if err := g.checkHistory(g.local.data, f.Term, &theirs); err != nil {
+		g.deny(c, f, wire.StatusBusy, []byte(err.Error()), b)
+		return
 	}
 	if f.Flags&flagBegin == 0 {
 		g.deny(c, f, wire.StatusOK, nil, b)
@@ -165,9 +162,6 @@ func (g *group) unitList(c *wire.Conn, f *wire.Frame, b *wire.Batch) {
 
 // rangeOf is what a primary wants to know of an object.
 func rangeOf(meta []byte) (key objstore.Key, r objstore.Range, ok bool) {
-	if key, ok = parseKey(meta); ok {
-		return key, objstore.Range{To: math.MaxUint32, Blocks: math.MaxInt32}, true
-	}
 	var m wire.UnitPart
 	if m.Parse(meta) != nil {
 		return key, r, false
@@ -233,8 +227,8 @@ func moreFlag(more bool) uint8 {
 const (
 	// in KindCopyData: answer when all that was copied of the object so far is durable
 	flagSettle = 1
-	flagBack   = 2 // the object goes to a replica that is in sync, and has lost it (level 2)
-	flagPart   = 4 // in KindCopyEnd: the unit is a part of the object, and others follow (level 2)
+	flagBack   = 2 // the object goes to a replica that is in sync, and has lost it
+	flagPart   = 4 // in KindCopyEnd: the unit is a part of the object, and others follow
 )
 
 // copyData takes blocks of the object that is being copied to us; they go to free slots.
@@ -314,7 +308,7 @@ func (g *group) copyEnd(c *wire.Conn, f *wire.Frame, b *wire.Batch) {
 	}
 	switch part := f.Flags&flagPart != 0; {
 	case s != wire.StatusOK:
-	case part && (u == nil || !g.e.agreed().AtLevel(2)):
+	case part && u == nil:
 		s = wire.StatusBehind
 	case part:
 		err = g.local.copyOf(key).Lay(u)

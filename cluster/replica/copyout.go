@@ -86,21 +86,7 @@ func (l *leading) finishCopy(c *copier.Copier, there *objectThere, back bool) er
 // restore gives a member of the set an object back whose tables it has lost. The member gets a copy
 // as a joiner would, but of this object alone, and stays in the set meanwhile. So the other objects
 // of the group keep all their copies, and even the smallest set can heal.
-//
-// In a cluster of level 1 some nodes take no copy while they are in the set. There the whole group
-// is resynced, if the set can do without the member.
 func (l *leading) restore(m *member, key objstore.Key) error {
-	if !l.e.agreed().AtLevel(2) {
-		l.mu.Lock()
-		defer l.mu.Unlock()
-		if len(l.agree.InSync) <= max(l.minCopies(), 1) {
-			return fmt.Errorf("a replica has lost an object, and the in-sync set is too small to resync it: raise the cluster's level: %w", errLater)
-		}
-		l.e.log.Warn("a replica has lost an object; resyncing it", "group", l.id, "node", m.Node, "object", key.String(),
-			"next", "if this repeats, check that node's drives")
-		l.suspect(m)
-		return nil
-	}
 	if _, err := l.copyTo(l.e.ctx, m, key, 0, true); err != nil {
 		return fmt.Errorf("restore object %v on node %d: %w", key, m.Node, err)
 	}

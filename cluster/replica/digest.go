@@ -53,12 +53,8 @@ func (o *objectHere) digestRun(d *copier.Digests, vid objstore.Vid, first, n int
 	return nil
 }
 
-// Digests knows none in a cluster of level 1, where some nodes cannot tell them.
 func (o *objectThere) Digests(vid objstore.Vid, _ *objstore.Blocks) (*copier.Digests, error) {
 	d := new(copier.Digests)
-	if !o.l.e.agreed().AtLevel(2) {
-		return d, nil
-	}
 	m := wire.Block{Key: uint64(o.key), Vid: uint32(vid)}
 	a, err := o.ask(wire.KindDigests, 0, m.Append(nil), nil, nil)
 	if err != nil {

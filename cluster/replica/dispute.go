@@ -17,13 +17,10 @@ import (
 // flushed in it (R40). Otherwise its node disputes the group through raft, and a person decides
 // (settle.go). The check relies on nothing that the successor believes about itself.
 
-// disputeLevel is the cluster level from which primaries show their histories.
-const disputeLevel = 7
-
 // Flags of KindSyncStart. Without any, it asks for the replica's position.
 const (
 	flagBegin   = 1 // the resync begins
-	flagHistory = 2 // the meta is the primary's history, and not only its last number
+	flagHistory = 2 // the meta is the primary's history
 	flagRival   = 4 // it only asks for the disputing copy (rival.go)
 )
 
@@ -109,10 +106,7 @@ func (g *group) checkObject(f *wire.Frame, key objstore.Key, u *objstore.Unit) e
 
 // mapIndex is the data of KindCopyDrop. By an older map than ours, the object's VDI may be alive.
 func (e *Engine) mapIndex() []byte {
-	if m := e.agreed(); m.AtLevel(disputeLevel) {
-		return binary.LittleEndian.AppendUint64(nil, m.Index)
-	}
-	return nil
+	return binary.LittleEndian.AppendUint64(nil, e.agreed().Index)
 }
 
 // lagsBehind reports whether our map is older than that of another node's mapIndex.

@@ -44,7 +44,7 @@ type tenantTurn struct {
 // hasTurn reports whether a request may go to its group now. Otherwise it does so later.
 func (e *Engine) hasTurn(r *wire.Request) bool {
 	m := e.agreed()
-	if len(m.Tenants) == 0 || !m.AtLevel(5) {
+	if len(m.Tenants) == 0 {
 		return true
 	}
 	l, now := e.lineOf(m, r.IO.Vid), e.now()

@@ -219,7 +219,7 @@ func (rd *flushRound) ask(l *leading, m *member, b *wire.Batch) {
 	}
 }
 
-// limit takes from a replica's answer how far it had the log. The first release does not say it.
+// limit takes from a replica's answer how far it had the log.
 func (rd *flushRound) limit(meta []byte) {
 	had := rd.commit
 	if len(meta) == 8 {

@@ -26,7 +26,7 @@ const (
 // tellFlushedLater is called when more is durable, or the set has changed. mu is held.
 func (l *leading) tellFlushedLater() {
 	invariant.Held(&l.mu)
-	if l.flushedDue || !l.e.agreed().AtLevel(disputeLevel) {
+	if l.flushedDue {
 		return
 	}
 	l.flushedDue = true
@@ -36,20 +36,29 @@ func (l *leading) tellFlushedLater() {
 	d.mu.Unlock()
 }
 
-// flushAtUpgrade flushes once when the cluster reaches disputeLevel. Otherwise the copies of a
-// group that no guest writes would never learn what is flushed. mu is held.
-func (l *leading) flushAtUpgrade(b *wire.Batch) {
-	was := l.awaitsLevel
-	if l.awaitsLevel = !l.e.agreed().AtLevel(disputeLevel); was && !l.awaitsLevel {
+// knowsNoFlush reports whether our copy has data, and no record of a flush. Releases before 0.7
+// kept none, so R40 would not guard what they wrote until a guest flushes the group. mu is held.
+func (l *leading) knowsNoFlush() bool {
+	for _, u := range l.local.data.UsedAll {
+		if u.Present > 0 {
+			return l.local.data.Flushed().IsZero()
+		}
+	}
+	return false
+}
+
+// flushUnguarded flushes once after a takeover that found such a copy. mu is held.
+func (l *leading) flushUnguarded(b *wire.Batch) {
+	if l.unguarded && !l.low() {
+		l.unguarded = false
 		l.flushes.add(l, &wire.Request{Kind: wire.KindFlush, Group: uint32(l.id), To: flushFunc(func(bool) {})}, l.log.commit, b)
-		l.tellFlushedLater()
 	}
 }
 
 // AwaitLastFlushes lets primaries and members exchange these messages once more when the whole
 // cluster shuts down.
 func (e *Engine) AwaitLastFlushes(ctx context.Context) {
-	if m := e.agreed(); m.ShutDown && m.AtLevel(disputeLevel) {
+	if e.agreed().ShutDown {
 		wait.Sleep(ctx, 2*flushedTicks*tickInterval)
 	}
 }

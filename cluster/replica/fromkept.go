@@ -16,7 +16,7 @@ import (
 func (l *leading) healFromKept(bad *objstore.BlockError) bool {
 	l.mu.Lock()
 	m, sg := l.e.agreed(), l.agree
-	if !l.serves() || !m.AtLevel(disputeLevel) || errors.Is(bad, objstore.ErrDamaged) {
+	if !l.serves() || errors.Is(bad, objstore.ErrDamaged) {
 		l.mu.Unlock()
 		return false
 	}

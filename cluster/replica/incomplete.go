@@ -19,26 +19,26 @@ import (
 // since the last flush, because the absent members have all writes to the others.
 
 // isResuming reports whether a resume has not ended, and no force has chosen the copy.
-func isResuming(m *state.Map, sg *state.Group) bool {
-	return m.AtLevel(disputeLevel) && sg.RecoveredAt != sg.Resumes && sg.Forced != sg.Granted
+func isResuming(sg *state.Group) bool {
+	return sg.RecoveredAt != sg.Resumes && sg.Forced != sg.Granted
 }
 
 // resumesWithoutSome reports whether a resume has not ended, and lacks a member that may return.
 func resumesWithoutSome(m *state.Map, sg *state.Group) bool {
 	absent := func(b state.Member) bool { return !m.InService(b) && !m.Node(b.Node).Removed }
-	return isResuming(m, sg) && slices.ContainsFunc(sg.InSync, absent)
+	return isResuming(sg) && slices.ContainsFunc(sg.InSync, absent)
 }
 
 // needsSilent reports whether a resume has not ended, we have lost objects, and a member does not
 // answer. If that member has just crashed, the map still shows it in service. mu is held.
 func (l *leading) needsSilent(m *state.Map) bool {
-	return isResuming(m, l.agree) && l.silentMember(m) != state.NoNode && l.local.data != nil && l.local.data.Damaged()
+	return isResuming(l.agree) && l.silentMember(m) != state.NoNode && l.local.data != nil && l.local.data.Damaged()
 }
 
 // resumesWithoutDrive reports whether a resume has not ended, and a member in service lacks a drive
 // that may return. The map does not show that. mu is held.
 func (l *leading) resumesWithoutDrive() bool {
-	return l.takesOver() && !l.takeover.equal && isResuming(l.e.agreed(), l.agree) &&
+	return l.takesOver() && !l.takeover.equal && isResuming(l.agree) &&
 		slices.ContainsFunc(l.members, func(m *member) bool { return l.takeover.driveless[m.Member] })
 }
 

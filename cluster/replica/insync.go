@@ -240,7 +240,7 @@ func (l *leading) wanted() *change {
 	if len(ch.Add) == 0 && len(ch.Remove) == 0 && l.serves() {
 		l.wantRetire(ch)
 	}
-	if agreed.ShutDown && agreed.AtLevel(7) {
+	if agreed.ShutDown {
 		if ch.Awaited = l.takesOver() || !l.atRest(); !ch.Awaited {
 			ch.Remove = nil
 		}

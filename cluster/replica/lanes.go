@@ -46,7 +46,7 @@ func newPeerNode(e *Engine, id state.NodeID) *peerNode {
 // lane returns the connection to the same node that suits a group's traffic.
 func (p *peer) lane(id state.GroupID, bulk bool) *peer {
 	lanes := p.e.lanes
-	if lanes > 1 && !bulk && p.e.agreed().AtLevel(wire.SpreadLevel) {
+	if lanes > 1 && !bulk {
 		lanes = p.spread.Lanes()
 	}
 	return p.lanes[lanes.Of(id.Index(), bulk)]

@@ -45,8 +45,7 @@ type leading struct {
 	scratch    []byte // for encoding what is sent
 
 	flushedDue bool // it is in due.flushed
-
-	awaitsLevel bool // the cluster was below disputeLevel at the last tick
+	unguarded  bool // the takeover found data without a record of a flush
 }
 
 // lead begins a grant. mu is held.
@@ -275,7 +274,7 @@ func (l *leading) tick(now time.Time, seldom bool, b *wire.Batch) {
 		return
 	}
 	l.dropEnded()
-	l.flushAtUpgrade(b)
+	l.flushUnguarded(b)
 	l.askSkipped(now, b)
 	l.releaseHold(now, b)
 	if l.leaseOut || len(l.parked) > 0 || len(l.reads) > 0 {

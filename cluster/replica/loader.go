@@ -141,9 +141,6 @@ func (g *group) preload(en *objstore.Entry) {
 // tables if the primary does, and then load them at the same time. mu is held.
 func (l *leading) announce(io *wire.IO, b *wire.Batch) {
 	invariant.Held(&l.mu)
-	if !l.e.agreed().AtLevel(3) {
-		return
-	}
 	meta := (&wire.Block{Key: io.Key, Vid: io.Vid}).Append(nil)
 	for _, m := range l.members {
 		if m.inSync() && m.conn != nil {

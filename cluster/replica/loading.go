@@ -78,7 +78,7 @@ func (l *leading) hasTables(r *wire.Request, v *view, b *wire.Batch) bool {
 // (store rule 37). They cannot if they have other tables of the object in memory. mu is held.
 func (l *leading) secondariesDefer(r *wire.Request, v *view) bool {
 	t := l.tablesFor(r, v)
-	return r.Kind == wire.KindWrite && !t.file && v.m.AtLevel(7) && !l.local.data.Loaded(t.key, nil, false) && !l.local.store.Space().NearFull
+	return r.Kind == wire.KindWrite && !t.file && !l.local.data.Loaded(t.key, nil, false) && !l.local.store.Space().NearFull
 }
 
 // loadLater has a goroutine load a request's tables and edges. mu is held.

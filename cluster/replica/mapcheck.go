@@ -100,10 +100,9 @@ func (g *group) answerMapCheck(c *wire.Conn, f *wire.Frame, b *wire.Batch) {
 
 // checkMap waits until a member's map has all VDIs as ours has them, and asks whether it allows
 // the entries. A member whose map stays behind is suspected, like one that does not answer (R8).
-// Nodes below level 3 do not know the question.
 func (l *leading) checkMap(ctx context.Context, m *member, frees []objstore.Entry) error {
 	v := l.e.inUse.view()
-	if !v.m.AtLevel(3) || len(frees) == 0 && m.mapIndex.Load() >= v.changed {
+	if len(frees) == 0 && m.mapIndex.Load() >= v.changed {
 		return nil
 	}
 	meta := (&wire.MapCheck{Index: v.changed}).Append(nil)

@@ -52,8 +52,8 @@ const hiddenPause = 20 * time.Millisecond
 // askedMax is how many blocks a replica is asked for at once.
 const askedMax = 16
 
-// badBlocks finds out which blocks of an object a replica cannot read. It says how many they are
-// when it verifies the object; a node of the first release says no more than that.
+// badBlocks finds out which blocks of an object a replica cannot read. It says only how many they
+// are when it verifies the object.
 func (c *check) badBlocks(ctx context.Context, key objstore.Key, m *member, u *objstore.Unit) (bad []blockID, err error) {
 	if u == nil {
 		return nil, errLater // ours comes first

@@ -59,14 +59,10 @@ func isBad(err error) bool {
 	return errors.As(err, &bad)
 }
 
-// layers is a range of all layers of an object, to be described in parts of so many blocks. In a
-// cluster of level 1 some nodes describe an object only whole.
+// layers is a range of all layers of an object, to be described in parts of so many blocks.
 func (e *Engine) layers(blocks int) objstore.Range {
 	if most := e.cfg.PartBlocksMax; most > 0 {
 		blocks = min(blocks, most)
-	}
-	if !e.agreed().AtLevel(2) {
-		blocks = math.MaxInt32
 	}
 	return objstore.Range{To: math.MaxUint32, Blocks: blocks}
 }
@@ -74,7 +70,7 @@ func (e *Engine) layers(blocks int) objstore.Range {
 // copiedLayers is layers for the source of a copy.
 func (e *Engine) copiedLayers() objstore.Range {
 	r := e.layers(copyPart)
-	r.Ages = e.agreed().AtLevel(olderLevel)
+	r.Ages = true
 	return r
 }
 
@@ -305,9 +301,6 @@ func (o *objectThere) Part(r objstore.Range) (*objstore.Unit, bool, error) {
 
 // rangeOf is how a range of the object's layers is asked for.
 func (o *objectThere) rangeOf(r objstore.Range) []byte {
-	if !o.l.e.agreed().AtLevel(2) {
-		return wireKey(o.key)
-	}
 	m := wire.UnitPart{Key: uint64(o.key), After: r.After, To: r.To, Since: r.Since, Blocks: uint32(r.Blocks)}
 	if r.Unfinished {
 		m.Flags = 1

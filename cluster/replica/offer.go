@@ -58,11 +58,10 @@ func (e *Engine) offered(c *wire.Conn, f *wire.Frame, b *wire.Batch) {
 }
 
 // answerOffer is takeOffer with the history that the outdated copy has to check (R40).
-func (g *group) answerOffer(o *offer) (ours *history, _ error) {
-	if g.e.agreed().AtLevel(disputeLevel) {
-		if ours = g.shownHistory(); ours == nil {
-			return nil, errLater
-		}
+func (g *group) answerOffer(o *offer) (*history, error) {
+	ours := g.shownHistory()
+	if ours == nil {
+		return nil, errLater
 	}
 	return ours, g.takeOffer(o)
 }
@@ -137,7 +136,7 @@ func (l *leading) isFlawless() (bool, error) {
 	return l.under(term), nil
 }
 
-// Flags of an answer to KindFlaws. Releases up to 0.7 take either for a flaw.
+// Flags of an answer to KindFlaws.
 const (
 	flagFlawed  = 1
 	flagListing = 2

@@ -75,7 +75,7 @@ func (e *Engine) Outdated(id state.GroupID, s *objstore.Store, which string) err
 func (g *group) outdate(which string) {
 	invariant.Held(&g.mu)
 	c := &g.local
-	if g.log.last == 0 || c.state == ending || !g.e.agreed().AtLevel(olderLevel) {
+	if g.log.last == 0 || c.state == ending {
 		g.drop(which) // it is empty, or has just been copied from the primary
 		return
 	}
@@ -229,8 +229,6 @@ func (g *group) offer(c *outdatedCopy) error {
 	m, self := g.e.agreed(), g.e.self()
 	sg := m.Group(g.id)
 	switch {
-	case m.Formatted() && !m.AtLevel(olderLevel):
-		return nil
 	case sg == nil || sg.Primary.Node == state.NoNode || self.Node == state.NoNode:
 		return errLater
 	case sg.Primary.Node == self.Node:
@@ -259,7 +257,7 @@ func (g *group) offer(c *outdatedCopy) error {
 	return cmp.Or(g.checkOutdated(c, &theirs), err)
 }
 
-// checkOutdated is checkHistory for an outdated copy. Below disputeLevel, theirs is nil.
+// checkOutdated is checkHistory for an outdated copy. theirs is nil if the primary has shown none.
 func (g *group) checkOutdated(c *outdatedCopy, theirs *history) error {
 	if theirs == nil {
 		return nil

@@ -13,8 +13,7 @@ import (
 // the primary parks client writes before they get a number, for as long as its own store or the
 // store of an in-sync replica asks for it. Reads, flushes and acknowledgements continue.
 //
-// Replicas report their pressure in the header of acknowledgements, in fields that older programs
-// leave zero and ignore.
+// Replicas report their pressure in the header of acknowledgements.
 
 // Flags of KindAcks, and of the answer to a KindSyncStart that only asks for the position.
 const (

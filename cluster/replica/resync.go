@@ -261,11 +261,8 @@ func (r *resync) startStream(pos *wire.Position) (common, since uint64, same boo
 	if same {
 		r.j.listed = true
 	} else {
-		base := history{Last: mine.Last}
-		h := wire.Header{Kind: wire.KindSyncStart, Flags: flagBegin, Group: uint32(l.id), Term: l.term, From: l.e.self().Inc, To: r.x.Inc}
-		if l.e.agreed().AtLevel(disputeLevel) {
-			h.Flags, base.Terms = flagBegin|flagHistory, mine.Terms
-		}
+		base := history{Last: mine.Last, Terms: mine.Terms}
+		h := wire.Header{Kind: wire.KindSyncStart, Flags: flagBegin | flagHistory, Group: uint32(l.id), Term: l.term, From: l.e.self().Inc, To: r.x.Inc}
 		begun = r.x.peer().ask(h, base.Append(nil), nil, nil, &b)
 	}
 	since = l.log.last

@@ -158,7 +158,7 @@ func bytesOf(data *objstore.Group) (bytes int64) {
 }
 
 // AppendSize writes the size of what is to be copied. It is the data of a KindSyncStart that asks
-// for the position, and of TransferBegin. Older programs send none and ignore it.
+// for the position, and of TransferBegin.
 func AppendSize(bytes int64) []byte { return binary.LittleEndian.AppendUint64(nil, uint64(bytes)) }
 
 // ParseSize reads what AppendSize wrote.
@@ -191,8 +191,7 @@ func (g *group) findRoom(size int64) wire.Status {
 	}
 	low := g.belowMinCopies()
 	m := g.e.agreed()
-	// Below level 3 the operator cannot raise the limit, and no other node can take the copy.
-	urgent := low || g.catchesUp(size-have) || !m.AtLevel(3)
+	urgent := low || g.catchesUp(size-have)
 	pool := m.Pool(g.id.Pool())
 	anyDrive := low || pool != nil && !m.ClassExists(pool.Class)
 	drives := []*objstore.Store{c.store}

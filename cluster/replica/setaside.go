@@ -17,7 +17,7 @@ import (
 func (l *leading) setAside(ctx context.Context, key objstore.Key, old *olderObject, vid objstore.Vid, blocks []uint16) error {
 	m := l.e.agreed()
 	owner := m.VDI(vid)
-	if !m.AtLevel(olderLevel) || owner == nil || !m.FamilyLives(key.Root()) {
+	if owner == nil || !m.FamilyLives(key.Root()) {
 		return nil
 	}
 	if err := old.describe(l.e.layers(copyPart)); err != nil || old.unit == nil {

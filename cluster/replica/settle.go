@@ -21,8 +21,6 @@ import (
 // entries, if a person has chosen so. Each step ends with a new grant.
 
 const (
-	// settleLevel is the cluster level from which it does.
-	settleLevel = 8
 	// The cluster map has room for lostLayersMax lost layers, which all groups share equally.
 	lostLayersMax                  = 1 << 17
 	groupLayersMin, groupLayersMax = 256, 4096
@@ -44,7 +42,7 @@ func (l *leading) settle() {
 			i := slices.IndexFunc(sg.Differences, func(d state.Difference) bool { return d.Node == node })
 			var err error
 			switch m := l.e.agreed(); {
-			case !m.AtLevel(settleLevel) || !m.InService(m.Current(node)):
+			case !m.InService(m.Current(node)):
 			case i < 0 && sound && !unbounded[node]:
 				err = l.report(l.e.comparers, func() (state.Difference, error) { return l.compareWith(l.e.ctx, sg, node) })
 				unbounded[node] = errors.Is(err, errUnbounded)

@@ -17,7 +17,7 @@ const signBytes = 64 << 10 // of a sign of life
 
 var sign = make([]byte, signBytes)
 
-// Flags of KindPing, beside wire.FlagPath. Older releases ignore them.
+// Flags of KindPing, beside wire.FlagPath.
 const (
 	flagYouAreSlow = 1
 	// flagRate asks for the rate of the node's link. An answer with this flag has it in From, in

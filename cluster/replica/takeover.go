@@ -43,7 +43,7 @@ const slowTakeover = 3 * time.Second
 // one may have given the group up because it is leaving.
 const handPause = 2 * time.Second
 
-// Flags of an answer to KindActivate. Releases up to 0.8 know neither, and 0.9 only the first.
+// Flags of an answer to KindActivate.
 const (
 	flagIncomplete = 1 // takeover.Copy.Incomplete
 	flagAhead      = 2 // takeover.Copy.Ahead
@@ -336,6 +336,7 @@ func (t *takingOver) committed(l *leading, b *wire.Batch) {
 	}
 	l.takeover = nil
 	l.local.found()
+	l.unguarded = l.knowsNoFlush()
 	l.e.Stats.Takeovers.Add(1)
 	l.rerun(b)
 	l.e.resyncer.poke()

@@ -13,7 +13,7 @@ import (
 // report with their acknowledgements that a drive has reached the fill limit, and the primary
 // numbers no more entries of transfers (R33). Each attempt has one message under way at a time.
 
-// Flags of KindAcks, beside those of pressure.go. Older programs leave them zero and ignore them.
+// Flags of KindAcks, beside those of pressure.go.
 const (
 	flagFilled       = 32 // the drive has reached the fill limit
 	flagFilledUrgent = 16 // it has no room for urgent copies either

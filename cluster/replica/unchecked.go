@@ -18,7 +18,7 @@ import (
 func (l *leading) mayBeDisputed(m *state.Map, d *state.VDI) bool {
 	invariant.Held(&l.mu)
 	sg := l.agree
-	if d == nil || d.RootGen > sg.ResumedAt || !m.AtLevel(disputeLevel) {
+	if d == nil || d.RootGen > sg.ResumedAt {
 		return false
 	}
 	wasAway := func(node state.NodeID, left uint64) bool {

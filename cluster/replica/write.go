@@ -46,7 +46,7 @@ func (l *leading) write(r *wire.Request, v *view, b *wire.Batch) {
 	l.e.Stats.Writes.Add(1)
 	l.e.Stats.WriteBytes.Add(int64(io.Len))
 	en.change, en.part = io.Once, wire.PartLast
-	en.Soon = r.Flags&wire.FlagSoon != 0 && l.e.agreed().AtLevel(wire.SoonLevel)
+	en.Soon = r.Flags&wire.FlagSoon != 0
 	l.number(en, r, b)
 }
 
@@ -272,9 +272,7 @@ func (l *leading) tryNumber(en *entry, r *wire.Request, b *wire.Batch) error {
 		err = l.keepsReserve(en)
 	}
 	if err == nil {
-		if l.e.agreed().AtLevel(6) { // once for all replicas (store rule 9)
-			en.SecondSum = objstore.SecondSumOf(en.Data)
-		}
+		en.SecondSum = objstore.SecondSumOf(en.Data) // once for all replicas (store rule 9)
 		err = l.local.data.Stage(&en.Entry)
 	}
 	if err != nil {
@@ -282,8 +280,8 @@ func (l *leading) tryNumber(en *entry, r *wire.Request, b *wire.Batch) error {
 		return err
 	}
 	en.req = r
-	if v := l.e.inUse.view(); v.m.AtLevel(3) && en.Kind != objstore.KindNoop {
-		en.basis = v.basis(en.Vid)
+	if en.Kind != objstore.KindNoop {
+		en.basis = l.e.inUse.view().basis(en.Vid)
 	}
 	if r != nil && en.Number.LSN%paceSample == 0 {
 		en.gauge = l.e.pace.Writes(l.receivers())

@@ -45,8 +45,6 @@ const (
 func (l *leading) mayWriteOff(key objstore.Key, why purpose) error {
 	invariant.Held(&l.mu)
 	switch {
-	case !l.e.agreed().AtLevel(olderLevel):
-		return errNoCopy
 	case l.ended() || !l.e.cfg.Leased() || !l.local.store.Listed():
 		return errLater
 	// The read fails either way, and files or copies that return need no repair block by block.

@@ -24,23 +24,20 @@ func (m *ClientHello) Parse(b []byte) error {
 const (
 	FlagFUA   = 1 // durable on every in-sync replica before the answer
 	FlagAgain = 2 // of a change: it was answered before, and lost since (R17)
-	FlagMark  = 4 // of a read: the answer is to have a Mark (R26); the first release ignores it
+	FlagMark  = 4 // of a read: the answer is to have a Mark (R26)
 	FlagBulk  = 8 // of a write: its VDI has much unflushed data (store rule 28); of a read: a copy makes it (F9)
-	// From level 4 on, of a read (R26). FlagOwn: it is for a secondary, and a Mark takes the place
-	// of the checksums in IO. FlagProbe: the answer is a Mark without data.
+	// Of a read (R26). FlagOwn: it is for a secondary, and a Mark takes the place of the
+	// checksums in IO. FlagProbe: the answer is a Mark without data.
 	FlagOwn   = 16
 	FlagProbe = 32
-	// From level 5 on: the request is a filler's, and IO.SessGen is the number of its session (F2).
+	// The request is a filler's, and IO.SessGen is the number of its session (F2).
 	FlagFill = 64
-	// From SoonLevel on, of a write and of KindAppend: objstore.Entry.Soon.
+	// Of a write and of KindAppend: objstore.Entry.Soon.
 	FlagSoon = FlagMark // which only reads have
 	FlagMore = 1        // KindUnitList answers, KindMap: more follows
-	// From level 9 on, of a reader's request: it is refused if IO.Vid has become a snapshot.
+	// Of a reader's request: it is refused if IO.Vid has become a snapshot.
 	FlagWorking = FlagAgain // which only changes have
 )
-
-// SoonLevel is the level from which writes may have FlagSoon.
-const SoonLevel = 6
 
 // IO is what a client asks of an object: KindRead, KindWrite, KindZero, KindTrim, KindFlush,
 // KindExtents.
@@ -177,7 +174,7 @@ func EachExtent(b []byte, f func(Extent)) error {
 const VacantMost = 8192
 
 // SetSince narrows KindVacant to the layers that are newer than an ancestor of the VDI: an object
-// that has only older ones counts as vacant. From level 3 on. It takes the place of the checksums.
+// that has only older ones counts as vacant. It takes the place of the checksums.
 func (m *IO) SetSince(vid uint32, gen uint64) {
 	m.CRCs = le.AppendUint32(le.AppendUint64(nil, gen), vid)
 }

@@ -43,7 +43,7 @@ type Renew struct {
 	Stamp     int64  // newest stamp seen of that leader; 0: none yet
 	Term      uint64 // the asker's raft term, read after Stamp was
 	Applied   uint64 // raft index it has applied
-	// WriteCount is the node's (state.CountWrites). It is left out while it is 0, as below level 4.
+	// WriteCount is the node's (state.CountWrites). It is left out while it is 0.
 	WriteCount uint64
 }
 

@@ -1,12 +1,9 @@
 package wire
 
-// From FlushPollLevel on, a KindFlush may have FlagPoll. It then asks one primary to flush many
-// groups, and a FlushPoll takes the place of the checksums in its IO. The answer has a bit for each
-// group that is durable, as in FlushPoll.Groups.
-const (
-	FlushPollLevel = 6
-	FlagPoll       = FlagMark // which only reads have
-)
+// A KindFlush with FlagPoll asks one primary to flush many groups, and a FlushPoll takes the place
+// of the checksums in its IO. The answer has a bit for each group that is durable, as in
+// FlushPoll.Groups.
+const FlagPoll = FlagMark // which only reads have
 
 // FlushPoll names groups of the pool that Header.Group is in.
 //

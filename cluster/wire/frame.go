@@ -12,8 +12,7 @@ const (
 	frameMagic = 0x31464453 // "SDF1", little endian
 	headBytes  = 56
 
-	// MetaBytesMax bounds what a frame says besides block contents: an object's tables, or an
-	// agreed map for programs of the first release.
+	// MetaBytesMax bounds what a frame says besides block contents, such as an object's tables.
 	MetaBytesMax = 64 << 20
 	// DataBytesMax bounds the block contents of a frame: one object and its edges.
 	DataBytesMax = 4<<20 + 8192

@@ -21,18 +21,17 @@ const (
 	KindExtents Kind = 7 // IO → list of Extent
 	KindRelay   Kind = 8 // R18: any of the above, wrapped: Relay, data → the same answer
 	// Which of a range of objects hold nothing, of those whose primary the node is: IO → Vacant.
-	// From level 2 on.
 	KindVacant Kind = 9
 
 	// A primary to a replica (Group, Term; From, To: incarnations).
 	KindAppend   Kind = 20 // Append, data; answered by KindAcks
 	KindAcks     Kind = 21 // list of Ack; a replica to a primary, unasked
 	KindCommits  Kind = 22 // list of Commit: how far groups are committed
-	KindSync     Kind = 23 // make all you have of the group durable → its last lsn, or nothing
+	KindSync     Kind = 23 // make all you have of the group durable → its last lsn
 	KindActivate Kind = 24 // a new primary makes its term known → Position
 	KindPing     Kind = 25 // → nothing
-	KindMapCheck Kind = 26 // MapCheck → nothing; from level 3 on
-	KindPreload  Kind = 27 // Block: a change of its layer will follow; no answer; from level 3 on
+	KindMapCheck Kind = 26 // MapCheck → nothing
+	KindPreload  Kind = 27 // Block: a change of its layer will follow; no answer
 
 	// Resync, a primary to a replica (Group, Term; From, To).
 	// Where do you stand? → Position with term starts. With Flags 1 the resync begins: the replica
@@ -40,28 +39,28 @@ const (
 	// Without Flags, a meta of one byte 1 says that a write failed for lack of room on its drive.
 	KindSyncStart Kind = 30
 	KindUnitList  Kind = 31 // UnitList → list of UnitVersion; Flags 1: more follows
-	KindUnitGet   Kind = 32 // key, or UnitPart → objstore unit; Flags 1: more follows
+	KindUnitGet   Kind = 32 // UnitPart → objstore unit; Flags 1: more follows
 	KindCopyData  Kind = 33 // CopyData, data
 	KindCopyEnd   Kind = 34 // objstore unit: install
 	KindCopyDrop  Kind = 35 // key: delete the object
 	KindSyncEnd   Kind = 36 // SyncEnd: make all durable, clear the mark
 	KindVerify    Kind = 37 // as KindUnitGet → number of bad blocks (4 bytes), objstore unit; reads them
 	KindOnce      Kind = 38 // list of OnceDone: all such changes that the primary knows → nothing
-	KindDigests   Kind = 39 // Block → 8 bytes for each block of its layer; from level 2 on
+	KindDigests   Kind = 39 // Block → 8 bytes for each block of its layer
 
 	// Repair.
 	KindFetch  Kind = 40 // a primary to a replica, for a good copy: Block → data
 	KindRotten Kind = 41 // a replica to the primary, to get back what it has lost: Damage → nothing
 
-	// Repair from older copies (R34). From level 6 on.
+	// Repair from older copies (R34).
 	KindAges  Kind = 42 // Block → 8 bytes for its layer and for each block; nothing: there is none
 	KindFlaws Kind = 43 // a primary to a replica → nothing; Flags 1: its copy has known damage
 	KindOffer Kind = 44 // any node to the primary: Offer → nothing, once the copy may be deleted
 
-	// The primary of a family's old group to that of its new one (Group, Term). From level 2 on.
+	// The primary of a family's old group to that of its new one (Group, Term).
 	KindTransfer Kind = 45 // Transfer, data → nothing
 
-	// Shards, from level 3 on. A primary to a holder (Group, Term; From, To), but for two.
+	// Shards. A primary to a holder (Group, Term; From, To), but for two.
 	KindShardRead   Kind = 50 // any node to a holder, without a term: ShardRead → data
 	KindShardPut    Kind = 51 // ShardOrder, data → nothing, once the shard is durable
 	KindShardList   Kind = 52 // ShardOrder → list of Shard, or ShardSummary
@@ -81,19 +80,19 @@ const (
 	KindJoin    Kind = 68 // a node asks to be admitted to raft: JSON
 	KindWho     Kind = 69 // who are you: → JSON identity; with FlagNames → JSON Names
 
-	// A node to a node that can do level 3, whatever the cluster's level is.
+	// A node to a node, at any level of the cluster.
 	KindRescue Kind = 75 // a step of a rescue: JSON → JSON (cluster/node/rescuesurvey.go)
 
-	// The leader to a node, from level 3 on.
+	// The leader to a node.
 	KindDrives Kind = 77 // nothing, or JSON stall.Query → JSON balance.Report of the node's drives
 
 	// A node to a watcher that sees only a part of the map, in place of KindCommand.
 	KindView Kind = 80 // what state.EncodeChange writes
 
-	// A filler to a node, from level 5 on. The node holds it until it has something to report.
+	// A filler to a node. The node holds it until it has something to report.
 	KindWanted Kind = 82 // client id → list of Wanted
 
-	// Between nodes whose programs can do level 3, at any level of the cluster.
+	// Between nodes, at any level of the cluster.
 	KindReport Kind = 74 // JSON: map indexes → JSON: their digests, and the state of raft
 )
 

@@ -32,7 +32,7 @@ func MachineLanes() Lanes {
 var benchLanes string
 
 // FlagSpare, on a KindHello, says that the client can do without this lane. A node refuses it while
-// connections are scarce, so that they remain for watches and first lanes. From level 6 on.
+// connections are scarce, so that they remain for watches and first lanes.
 const FlagSpare = 1
 
 // Count is the number of connections.
@@ -45,10 +45,6 @@ func (n Lanes) Of(index int, bulk bool) int {
 	}
 	return index % int(n)
 }
-
-// SpreadLevel is the level from which all nodes report saturated readers. Below it, small requests
-// use all lanes.
-const SpreadLevel = 8
 
 // spreadFor is how long it takes a Spread to halve. If that was too early, a reader is saturated
 // for a hundredth of this time.

@@ -4,8 +4,7 @@ import "time"
 
 // A small question may be answered where no data gets through: if one machine has another MTU, the
 // largest packets vanish on their way. So a sign of life is as large as data, and so is the answer
-// to it. Both are the data of their frames, which nobody reads. The first release answers in few
-// bytes.
+// to it. Both are the data of their frames, which nobody reads.
 
 // lifeBytes is more than any packet has, jumbo frames included.
 const lifeBytes = 9 << 10

@@ -12,7 +12,7 @@ import (
 )
 
 // FlagPath marks a KindPing that tests a path. It is answered without waking the replication
-// engine. Releases before 0.4 answer it as any other ping.
+// engine.
 const FlagPath = 2
 
 // The time between two pings on a path.

@@ -10,7 +10,7 @@ type Append struct {
 	Commit uint64   // how far the primary knows the group committed
 	Once   ChangeID // of the request that the entry is of
 	Part   Part     // which of its entries
-	Basis  uint64   // the map index that the entry rests on (R27); 0 below level 3
+	Basis  uint64   // the map index that the entry rests on (R27)
 }
 
 // FlagBasis says that the meta of KindAppend has a basis.

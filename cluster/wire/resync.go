@@ -31,8 +31,8 @@ type UnitVersion struct {
 
 const unitVersionBytes = 24
 
-// UnitPart asks for some layers of an object, in place of its key alone (level 2). The answer's
-// FlagMore says that others follow behind its last one.
+// UnitPart asks for some layers of an object. The answer's FlagMore says that others follow
+// behind its last one.
 //
 //	0     8       12   16      24       28
 //	┌─────┬───────┬────┬───────┬────────┬───────┐
@@ -43,7 +43,7 @@ type UnitPart struct {
 	After, To uint32 // vids
 	Since     uint64 // layers that no later entry than this one changed are named alone (LSN)
 	Blocks    uint32 // that are described at most, but for the last layer
-	Flags     uint32 // 1: also of an object of which only a part has come; 2: with ages (level 6)
+	Flags     uint32 // 1: also of an object of which only a part has come; 2: with ages
 }
 
 const unitPartBytes = 32

@@ -3,7 +3,7 @@ package wire
 import "time"
 
 // FlagSaturated, on the answer to a ping that was never sent, tells the end that has dialed that a
-// reader of the connection has little time left. Older programs take it for a sign of life.
+// reader of the connection has little time left.
 const FlagSaturated = 32
 
 // A reader is saturated if it waits for less than a quarter of the time, in several windows in a

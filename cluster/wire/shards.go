@@ -122,7 +122,7 @@ func FilledAnswer() []byte { return []byte{1} }
 // HolderFilled reports whether meta is FilledAnswer.
 func HolderFilled(meta []byte) bool { return len(meta) > 0 && meta[0]&1 != 0 }
 
-// FlagSummary is a flag of KindShardList, from level 4 on. The answer is a ShardSummary.
+// FlagSummary is a flag of KindShardList. The answer is a ShardSummary.
 const FlagSummary = 1
 
 // ShardSummary stands for a holder's list of a group's shards: see shard.Summary.

@@ -14,8 +14,7 @@ import (
 
 // PrefaceThrough begins a connection that leads through a node to another one. The other one's
 // address follows, and a newline. The node answers with one byte once it has reached the other one.
-// Then everything goes through, in both directions. A program of the first release takes all this
-// for a bad HTTP request and says so.
+// Then everything goes through, in both directions.
 const PrefaceThrough = "SDT1"
 
 const (

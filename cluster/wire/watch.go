@@ -16,7 +16,7 @@ import (
 //	│ index │ cluster │ 0 │ marks in JSON │
 //	└───────┴─────────┴───┴───────────────┘
 //
-// It ends after the cluster if the map has no marks, as below level 4.
+// It ends after the cluster if the map has no marks.
 type Watch struct {
 	Cluster string
 	History state.History

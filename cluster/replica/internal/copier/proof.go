@@ -287,7 +287,7 @@ func (c *Copier) eachLayer(o Object, u *objstore.Unit, since uint64, f func(objs
 		}
 		for _, v := range part.Versions {
 			r.After = v.Vid
-			if HasLayer(u, v.Vid) {
+			if hasLayer(u, v.Vid) {
 				f(v)
 			}
 		}
@@ -297,8 +297,8 @@ func (c *Copier) eachLayer(o Object, u *objstore.Unit, since uint64, f func(objs
 	}
 }
 
-// HasLayer reports whether a description includes a layer.
-func HasLayer(u *objstore.Unit, vid objstore.Vid) bool {
+// hasLayer reports whether a description includes a layer.
+func hasLayer(u *objstore.Unit, vid objstore.Vid) bool {
 	_, ok := slices.BinarySearchFunc(u.Versions, vid, func(v objstore.UnitVersion, vid objstore.Vid) int { return cmp.Compare(v.Vid, vid) })
 	return ok
 }

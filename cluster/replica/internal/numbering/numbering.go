@@ -70,7 +70,7 @@ func SharedEnd(ours, theirs *History) wire.Number {
 		// A resync that broke off may have left starts of terms beyond our last entry.
 		common := min(ours.Last.LSN, LastCommon(ours.Terms, ours.Last.LSN, theirs.Terms, theirs.Last.LSN))
 		return wire.Number{Term: TermAt(ours.Terms, common), LSN: common}
-	// Its log is empty, or the cluster is below the level at which it shows its terms.
+	// Its log is empty.
 	case Has(ours, theirs.Last):
 		return theirs.Last
 	}
