@@ -76,9 +76,6 @@ func diskSetting(key string) DiskSetting {
 	return DiskSetting{}
 }
 
-// SettingLevel is the lowest cluster level at which a VDI can have a setting.
-func SettingLevel(key string) int { return max(diskSetting(key).level, 2) }
-
 // diskSettings returns the settings that the cluster's level has.
 func (m *Map) diskSettings() []DiskSetting {
 	known := slices.DeleteFunc(slices.Clone(DiskSettings), func(s DiskSetting) bool { return s.level > m.Level() })

@@ -19,8 +19,8 @@ const (
 )
 
 // BeginFill makes a new VDI of a backup at once. Its snapshot is a fill, which is returned: nil if
-// nothing is pending. With Parent the VDI is a clone. This needs level 5. If the VDI has the
-// snapshot already, BeginFill only adds the settings that it may lack, and returns ErrThere.
+// nothing is pending. With Parent the VDI is a clone. If the VDI has the snapshot already,
+// BeginFill only adds the settings that it may lack, and returns ErrThere.
 func (t *Target) BeginFill(ctx context.Context, name string, h *Head, fill state.Fill) (*state.VDI, error) {
 	fresh := *t
 	fresh.Resumable = false // an interrupted restore has left data in its VDI

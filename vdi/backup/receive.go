@@ -38,7 +38,7 @@ func (t *Target) Receive(ctx context.Context, name string, x *Transfer, update b
 // nil for a full transfer. The staging VDI stays after an error.
 func (t *Target) Stage(ctx context.Context, name string, x *Transfer, base *state.VDI) (*state.VDI, error) {
 	s := t.stage(name)
-	s.head, s.transfer, s.base, s.level3 = x.Head, x, base, true
+	s.head, s.transfer, s.base = x.Head, x, base
 	m := t.Client.Map()
 	switch {
 	case base == nil && x.Head.Base != "", base != nil && m.OriginOf(base) != x.Head.Base:

@@ -33,12 +33,9 @@ type Target struct {
 	Warn func(text string)
 	// Omitted is told of each setting that could not be restored. If it is nil, Warn is.
 	Omitted func(text string)
-	// Final says that no later backup will continue the VDI. Below level 3, only such a VDI can be
-	// shared or have a snapshot rule.
-	Final bool
 
 	// Parent, if not nil, is a snapshot with the origin Head.Parent. A stream that holds the
-	// changes since that parent is restored as a clone of it. This needs level 3.
+	// changes since that parent is restored as a clone of it.
 	Parent *state.VDI
 	// Adopt lists ancestors of such a clone that become its own snapshots.
 	Adopt []state.VidGen
@@ -73,8 +70,8 @@ func (t *Target) RestoreFrom(ctx context.Context, name string, r *Reader) (*Head
 }
 
 // Update is Restore for a copy that follows its original. A full backup becomes one more snapshot
-// of the copy. From level 3 on, a copy that is in use or has changed still gets the snapshot: the
-// error then wraps ErrSnapshotOnly and the reason.
+// of the copy. A copy that is in use or has changed still gets the snapshot: the error then wraps
+// ErrSnapshotOnly and the reason.
 func (t *Target) Update(ctx context.Context, name string, in *bufio.Reader) (*Head, error) {
 	r, err := NewReader(in)
 	if err != nil {
@@ -166,7 +163,6 @@ func (s *staged) fits(ctx context.Context) error {
 	if from(h.Origin) >= 0 && work != nil {
 		return ErrThere
 	}
-	s.level3 = m.AtLevel(3)
 	at := from(h.Base)
 	if p := s.t.Parent; p != nil && h.First() && m.OriginOf(p) == h.Base {
 		s.base = p

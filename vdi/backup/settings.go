@@ -56,10 +56,6 @@ func (s *staged) class() string {
 	return s.head.Class
 }
 
-// takesAll reports whether the VDI may be shared and have a snapshot rule. Below level 3 either
-// would keep the next backup from continuing it.
-func (s *staged) takesAll() bool { return s.level3 || s.t.Final }
-
 func (s *staged) warn(format string, args ...any) {
 	if s.t.Warn != nil {
 		s.t.Warn(fmt.Sprintf(format, args...))
@@ -84,12 +80,11 @@ func (s *staged) configure(ctx context.Context) error {
 	if work == nil {
 		return nil
 	}
-	s.level3 = m.AtLevel(3) // a repeated restore may have nothing but this step left
 	if s.over == nil && !s.update && !work.BackupHelper() {
 		s.rejoin(ctx, m, work) // while an interrupted restore would still be continued
 	}
 	if s.head.Shared && !work.Shared && s.over == nil {
-		s.omit("%s is not shared, unlike its original: that needs level 3", s.Name)
+		s.omit("%s is not shared, unlike its original", s.Name)
 	}
 	if s.update && len(m.SessionsOf(work.Vid)) == 0 { // on its own, in case the other attributes leave no room
 		mark := state.Attribute{Key: []byte(CopyAttribute), Value: []byte(copyMark(s.head.VDI, work))}
@@ -98,7 +93,7 @@ func (s *staged) configure(ctx context.Context) error {
 		}
 	}
 	set := &state.SetVDI{Name: s.Name, Settings: s.settings(work), Attributes: s.head.Attributes}
-	set.Restored = m.AtLevel(5) && m.Tenant(state.TenantOf(s.Name)) != nil
+	set.Restored = m.Tenant(state.TenantOf(s.Name)) != nil
 	if Unfinished(work) { // in the same step, since the other attributes may need its room
 		set.Remove = [][]byte{[]byte(progressAttribute)}
 	}
@@ -148,10 +143,8 @@ func (s *staged) settings(work *state.VDI) map[string]string {
 	}
 	for _, key := range slices.Sorted(maps.Keys(s.head.Settings)) {
 		value := s.head.Settings[key]
-		if key == state.SnapshotsSetting && retain.Minutely(value) > 0 && (s.update || !s.Client.Map().AtLevel(5)) {
-			if value = retain.WithoutMinutely(value); !s.update { // a copy in another cluster needs none
-				s.omit("%s is restored without minutely snapshots in its rule: they need level 5", s.Name)
-			}
+		if key == state.SnapshotsSetting && retain.Minutely(value) > 0 && s.update {
+			value = retain.WithoutMinutely(value) // a copy in another cluster needs none
 		}
 		switch _, err := state.ParseDiskSetting(key, value); {
 		case work.Settings[key] == value, key == state.MirrorSetting:
@@ -159,14 +152,6 @@ func (s *staged) settings(work *state.VDI) map[string]string {
 		case key == state.GuestSetting && s.Name != s.head.Disk: // that guest uses the original
 		case err != nil:
 			s.omit("%s is restored without the setting %q: %v", s.Name, key, err)
-		case key == state.SnapshotsSetting && !s.takesAll():
-			if s.over == nil {
-				s.omit("%s is restored without its snapshot rule (%s): that needs level 3", s.Name, value)
-			}
-		case !s.Client.Map().AtLevel(state.SettingLevel(key)):
-			if key != state.BackupSetting { // without it, the VDI only gets more backups
-				s.omit("%s is restored without the setting %s=%s: that needs level %d", s.Name, key, value, state.SettingLevel(key))
-			}
 		default:
 			set[key] = value
 		}

@@ -34,7 +34,6 @@ type staged struct {
 	t      *Target
 	head   *Head
 	update bool // see Target.Update
-	level3 bool
 
 	transfer *Transfer // nil: the stream is read from its beginning
 
@@ -62,7 +61,7 @@ func (s *staged) begin(ctx context.Context) error {
 	fresh := state.RestoringName(s.Name)
 	if s.over == nil && s.base == nil {
 		_, err := s.Begin(ctx, state.Command{CreateVDI: &state.CreateVDI{Name: fresh, Size: s.head.Size, Copies: s.t.Copies, Code: s.t.Code, Class: s.class(),
-			Shared: s.head.Shared && s.takesAll(), Encryption: s.head.Encryption}})
+			Shared: s.head.Shared, Encryption: s.head.Encryption}})
 		return err
 	}
 	from, err := s.parent(ctx)
@@ -89,10 +88,9 @@ func (s *staged) begin(ctx context.Context) error {
 	return nil
 }
 
-// parent returns the snapshot to clone. Below level 3 that must be the working VDI's own parent,
-// which examine found equal to the base. For a full stream any snapshot will do.
+// parent returns the snapshot to clone. For a full stream any snapshot will do.
 func (s *staged) parent(ctx context.Context) (*state.VDI, error) {
-	if s.base != nil && (s.level3 || s.over == nil) {
+	if s.base != nil {
 		return s.Client.Map().NewestEqual(s.base), nil
 	}
 	if v := s.Client.Map().VDI(s.over.Parent); v != nil && v.State == state.Frozen && v.Name == s.Name {
@@ -216,7 +214,7 @@ func (s *staged) commit(ctx context.Context, snap *state.VDI) error {
 		if again := s.examine(ctx); again != nil {
 			return again
 		}
-		if try == commitTries-1 && s.update && s.level3 {
+		if try == commitTries-1 && s.update {
 			s.kept = refuse(state.Busy, "%v", err)
 		}
 	}
@@ -239,17 +237,14 @@ func (s *staged) command(snap *state.VDI) *state.RestoreVDI {
 	if s.over != nil {
 		cmd.Gen, cmd.SessGen = s.over.Gen, s.over.SessGen
 	}
-	if s.level3 {
-		cmd.Staged, cmd.NextSess, cmd.SnapshotOnly = snap.Disk, s.nextSess, s.kept != nil
-	}
+	cmd.Staged, cmd.NextSess, cmd.SnapshotOnly = snap.Disk, s.nextSess, s.kept != nil
 	if s.over == nil && s.base != nil {
 		cmd.Clone = &state.RestoredClone{Shared: s.head.Shared, Adopt: s.t.Adopt}
 	}
 	return cmd
 }
 
-// confirm checks that the snapshot that got the name is the one that was read back. Below level 3
-// the command cannot say which one it means.
+// confirm checks that the snapshot that got the name is the one that was read back.
 func (s *staged) confirm(ctx context.Context, r state.Result, snap *state.VDI) error {
 	m, err := s.Client.WaitMap(ctx, r.Index)
 	if err != nil {

@@ -60,7 +60,7 @@ func (t *Target) Unchanged(ctx context.Context, name string) error {
 // cannot go on.
 func (s *staged) examine(ctx context.Context) error {
 	err := s.replaceable(ctx)
-	if s.kept = nil; s.update && s.level3 && (errors.Is(err, syscall.EBUSY) || errors.Is(err, ErrChanged)) {
+	if s.kept = nil; s.update && (errors.Is(err, syscall.EBUSY) || errors.Is(err, ErrChanged)) {
 		s.kept, err = err, nil
 	}
 	if errors.Is(err, ErrChanged) {
@@ -83,7 +83,7 @@ func (s *staged) replaceable(ctx context.Context) error {
 	if err := s.inUse(m); err != nil {
 		return err
 	}
-	if s.update && Unopened(work) && (s.level3 || s.base == nil) {
+	if s.update && Unopened(work) {
 		return nil
 	}
 	ref := s.reference(m)
@@ -99,7 +99,7 @@ func (s *staged) replaceable(ctx context.Context) error {
 
 // reference is the snapshot that the working VDI must equal, or nil.
 func (s *staged) reference(m *state.Map) *state.VDI {
-	if s.base != nil && !(s.update && s.level3) {
+	if s.base != nil && !s.update {
 		return s.base
 	}
 	return nearest(m, s.over, s.base)
@@ -113,7 +113,7 @@ func descends(m *state.Map, v, from *state.VDI) bool {
 // do without it.
 func (s *staged) inUse(m *state.Map) error {
 	users := m.UsersOf(s.over.Vid)
-	if s.update && s.level3 {
+	if s.update {
 		users = append(users, slices.DeleteFunc(m.ReadersOf(s.over.Vid), func(r *state.Session) bool { return r.Client == s.Client.ID() })...)
 	}
 	if len(users) == 0 {

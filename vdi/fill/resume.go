@@ -50,8 +50,6 @@ func checkSubstitute(m *state.Map, layer *state.VDI, src *Source) error {
 	id, _ := parseIdentity(src.Identity)
 	size, _ := state.RoundSize(id.size)
 	switch {
-	case !m.AtLevel(6):
-		return fmt.Errorf("an image can continue a restore from level 6 on, and the cluster is at %d: `sheep cluster upgrade` raises it", m.Level())
 	case len(m.FillsUnder(layer)) > 1:
 		return fmt.Errorf("it is a clone of %s, which lacks data too: complete that first", m.FillsUnder(layer)[1].Address())
 	case size != layer.Size:

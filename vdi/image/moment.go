@@ -103,9 +103,7 @@ func fromTemporary(ctx context.Context, c staging.Cluster, live *client.Disk, sn
 	}
 	o := client.OpenOptions{ReadOnly: true, Identity: snap.Identity(), Keys: keys}
 	return WithVDI(ctx, c.Client, snap.Name, snap.Tag, o, func(d *client.Disk, _ client.Keys) error {
-		if d.Session() != 0 { // at level 1, a reader has none
-			purge()
-		}
+		purge()
 		return f(ctx, VDI(ctx, d))
 	})
 }

@@ -54,7 +54,7 @@ func (mv *Mover) Fill(ctx context.Context, m *manage.Manager, r manage.CreateReq
 			if v.Encryption != nil && r.Encryption == nil {
 				return manage.Malformed("the copy of an encrypted VDI must be encrypted")
 			}
-			if d.Class == "" && m.AtLevel(3) {
+			if d.Class == "" {
 				d.Class = cmp.Or(m.Destination(v).Class, state.AnyClass)
 			}
 			like := m.Destination(v).Layout()

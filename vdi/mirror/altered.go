@@ -56,7 +56,7 @@ func checkAltered(m *state.Map, set *state.MirrorSet, r manage.OfferRequest) err
 // agreed names the snapshot that was compared, if it is an altered one, and no round has replaced
 // it meanwhile. repaired is as in state.Agreement.
 func (c *comparer) agreed(repaired uint64) []state.MirrorAgreed {
-	if len(c.origins) != 1 || !state.IsAltered(c.origins[0]) || !c.Client.Map().AtLevel(6) {
+	if len(c.origins) != 1 || !state.IsAltered(c.origins[0]) {
 		return nil
 	}
 	return []state.MirrorAgreed{{ID: c.id, Origin: c.origins[0], Repaired: repaired}}

@@ -67,9 +67,6 @@ func heldCopies(m *state.Map, set *state.MirrorSet) (list []manage.HeldCopy) {
 	for _, v := range m.Members(set.Name) {
 		pool := m.Destination(v)
 		c := manage.HeldCopy{ID: v.MirrorID, Holds: m.Holds(v), Digest: digest(m, v), Copies: pool.Copies, Code: pool.Code}
-		if !m.AtLevel(4) && v.Settings[state.BackupSetting] != "" {
-			c.Digest = "" // it has its original's setting, and only a round can remove that
-		}
 		for _, s := range snapshotsOf(m, set, v) {
 			c.Origins = append(c.Origins, m.OriginOf(s))
 		}
@@ -92,8 +89,7 @@ func surplus(m *state.Map, set *state.MirrorSet, keep int, next []*backup.Head) 
 	return list
 }
 
-// told returns the part of a standby's record that the other site needs. Older nodes refuse unknown
-// fields.
+// told returns the part of a standby's record that the other site needs.
 func told(set *state.MirrorSet) state.MirrorSet {
 	t := *set
 	t.Keep, t.Verified, t.Differs = "", time.Time{}, nil

@@ -80,7 +80,7 @@ func (e joinError) Unwrap() error { return e.error }
 // round leaves out only those that wait for a fill (F9).
 func (r *round) apart(heads []*backup.Head) []bool {
 	apart, follows := make([]bool, len(heads)), false
-	may := r.here.Level >= 4 && r.there.Level >= 4 && r.set.Role == state.MirrorStandby && r.offer.Set.Heir == ""
+	may := r.set.Role == state.MirrorStandby && r.offer.Set.Heir == ""
 	for i, h := range heads {
 		may := may && (r.set.Round != "" || r.offer.VDIs[i].Unfilled)
 		v := r.m.Member(r.name, r.offer.VDIs[i].ID)

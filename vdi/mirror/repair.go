@@ -48,8 +48,6 @@ func (s *Service) Repair(ctx context.Context, set, name string, from state.Mirro
 		return Repair{}, fmt.Errorf("this site is the %s, and a site writes only to its own cluster: run the repair at the other site", from)
 	case role != state.MirrorPrimary && role != state.MirrorStandby:
 		return Repair{}, fmt.Errorf("the set is %s here: complete its move, or cancel it", role)
-	case role == state.MirrorStandby && !m.AtLevel(4):
-		return Repair{}, errors.New("a repair of the standby needs level 4: `sheep cluster upgrade` raises it")
 	}
 	r := &repairer{comparer: comparer{Service: s, set: set, id: v.MirrorID}}
 	if r.Comparison, err = r.all(ctx, v); err != nil {
@@ -57,12 +55,12 @@ func (s *Service) Repair(ctx context.Context, set, name string, from state.Mirro
 	}
 	record := &state.MirrorVerified{Set: set, Equal: []string{r.id}, Agreed: r.agreed(0)}
 	if r.Different > 0 {
-		if err := s.record(ctx, m, &state.MirrorVerified{Set: set, Differ: []string{r.id}}); err != nil {
+		if err := s.record(ctx, &state.MirrorVerified{Set: set, Differ: []string{r.id}}); err != nil {
 			return r.Repair, err
 		}
 		if role == state.MirrorPrimary { // the sites are equal only after the next round
 			if err = r.original(ctx); err == nil {
-				err = s.record(ctx, m, &state.MirrorVerified{Set: set, Agreed: r.agreed(r.written)})
+				err = s.record(ctx, &state.MirrorVerified{Set: set, Agreed: r.agreed(r.written)})
 			}
 			return r.Repair, err
 		}
@@ -73,7 +71,7 @@ func (s *Service) Repair(ctx context.Context, set, name string, from state.Mirro
 			return r.Repair, err
 		}
 	}
-	return r.Repair, s.record(ctx, m, record)
+	return r.Repair, s.record(ctx, record)
 }
 
 type repairer struct {

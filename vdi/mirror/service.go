@@ -173,8 +173,8 @@ type sites struct{ here, there manage.Mirrors }
 // compare reads both sites. It tells this one if the other cannot be read.
 func (s *Service) compare(ctx context.Context, every time.Duration) (both sites, err error) {
 	m := s.Client.Map()
-	if !m.AtLevel(3) {
-		return both, errors.New("mirrors need level 3: `sheep cluster upgrade` raises it")
+	if !m.Formatted() {
+		return both, state.ErrUnformatted
 	}
 	var addrs []string
 	for _, n := range m.Nodes {
@@ -387,7 +387,7 @@ func (s *Service) report(ctx context.Context, to *Site, before manage.Mirrors, r
 		return
 	}
 	report := manage.MirrorReport{Set: res.Set, Site: s.Client.Map().Site(), Since: set.Since, Every: int(every.Seconds())}
-	if to == s.Here && before.Level >= 4 {
+	if to == s.Here {
 		report.OtherSite = strings.Join(s.There.given, ",")
 	}
 	if current {

@@ -57,8 +57,7 @@ func (b *Blanks) count(d manage.Digest) {
 var errNoCommonRound = errors.New("the two sites have no round of it in common: wait for the next round")
 
 // Verify compares VDIs of a set with the other site; without names, all of them. It works at either
-// site. From level 4 on it records the outcome at this one. After an error, the list has the VDIs
-// before it.
+// site, and records the outcome at this one. After an error, the list has the VDIs before it.
 func (s *Service) Verify(ctx context.Context, set string, names []string) (list []Comparison, err error) {
 	m, members, err := s.comparable(ctx, set, names)
 	if err != nil {
@@ -91,11 +90,11 @@ func (s *Service) Verify(ctx context.Context, set string, names []string) (list 
 			}
 		}
 	}
-	return list, errors.Join(err, s.record(ctx, m, record))
+	return list, errors.Join(err, s.record(ctx, record))
 }
 
-func (s *Service) record(ctx context.Context, m *state.Map, c *state.MirrorVerified) error {
-	if !m.AtLevel(4) || len(c.Equal)+len(c.Differ)+len(c.Agreed) == 0 {
+func (s *Service) record(ctx context.Context, c *state.MirrorVerified) error {
+	if len(c.Equal)+len(c.Differ)+len(c.Agreed) == 0 {
 		return nil
 	}
 	_, err := staging.On(s.Client, s.Propose).Do(ctx, state.Command{MirrorVerified: c})
@@ -120,8 +119,6 @@ func (s *Service) comparable(ctx context.Context, name string, names []string) (
 		return nil, nil, fmt.Errorf("the other site of this set is cluster %s, but those nodes belong to %s", set.Peer, other.Cluster)
 	case there == nil || there.Peer != m.Site():
 		return nil, nil, errors.New("the other site does not share this set with this one, or its user has no grant for it")
-	case other.Level == 0:
-		return nil, nil, errors.New("the other site's nodes cannot compare VDIs: install release 0.4 or later there")
 	case set.Diverged || there.Diverged || set.Role == state.MirrorPrimary && there.Role == state.MirrorPrimary:
 		return nil, nil, fmt.Errorf("%w: first let one of them give way with %s", ErrDiverged, backup.Suggest("mirror yield", []string{name}))
 	}

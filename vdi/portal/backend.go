@@ -146,7 +146,7 @@ func (b backend) Attach(c nvme.Controller) (nvme.Attachment, error) {
 	a := &attachment{e: e, subsystem: c.Subsystem, host: c.Host, inc: h.Inc, id: hex.EncodeToString(c.HostID[:]), secret: c.SecretsVersion,
 		ready: make(chan *volume, 1), standby: standby, standBy: sync.OnceFunc(func() { close(standby) })}
 	a.address, _, _ = net.SplitHostPort(c.Remote.String())
-	if id := e.machineOf(h); m.AtLevel(5) && id != "" && id != a.id { // NV11
+	if id := e.machineOf(h); id != "" && id != a.id { // NV11
 		e.noteTwin(a, time.Now())
 		return nil, errTwin
 	}

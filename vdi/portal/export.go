@@ -145,7 +145,7 @@ func (e *export) report(now *moment, x *state.Export) (r state.PathReport, due b
 		if has && (e.stopUnlock == nil || e.cipher != nil) && (!h.Revoked || slices.Contains(was.Hosts, h.NQN)) {
 			r.Hosts = append(r.Hosts, h.NQN)
 		}
-		if news := e.newsOf(&h); now.m.AtLevel(5) && h.After(x.Slot(now.self.Node), news) != h {
+		if news := e.newsOf(&h); h.After(x.Slot(now.self.Node), news) != h {
 			r.News = append(r.News, news)
 		}
 	}

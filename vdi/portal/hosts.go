@@ -70,7 +70,7 @@ func (e *export) newsOf(h *state.ExportHost) state.HostReport {
 
 // dropOldNews forgets the ends that the map has, and twins that are past. x may be nil.
 func (e *export) dropOldNews(now *moment, x *state.Export) {
-	if x == nil || !now.m.AtLevel(5) {
+	if x == nil {
 		clear(e.ends)
 		clear(e.twins)
 		return

@@ -3,7 +3,6 @@ package portal
 import (
 	"context"
 	"crypto/rand"
-	"log/slog"
 	"time"
 
 	"github.com/sheepdog-go/sheepdog/cluster/client"
@@ -73,21 +72,16 @@ func propose(ctx context.Context, n Node, by state.Member, cmd *state.Command) b
 
 // Announce returns when the cluster map has the address at which a node serves NVMe/TCP, or when
 // ctx ends. Every node calls it: addr is "" for one that does not serve, and may have done so.
-func Announce(ctx context.Context, n Node, addr string, log *slog.Logger) {
-	for warned := false; ; wait.Sleep(ctx, retryPause) {
+func Announce(ctx context.Context, n Node, addr string) {
+	for ; ; wait.Sleep(ctx, retryPause) {
 		var self state.Member
 		m, err := client.WaitFor(ctx, n, func(m *state.Map) bool {
 			self = n.Self()
-			return m.Intact(self) && (m.Node(self.Node).Portal == addr || m.Formatted() && (m.AtLevel(4) || !warned))
+			return m.Intact(self) && (m.Node(self.Node).Portal == addr || m.Formatted())
 		})
-		switch {
-		case err != nil || ctx.Err() != nil || m.Node(self.Node).Portal == addr:
+		if err != nil || ctx.Err() != nil || m.Node(self.Node).Portal == addr {
 			return
-		case !m.AtLevel(4):
-			log.Warn("NVMe/TCP is not served below level 4", "next", "upgrade all nodes and clients, then run `sheep cluster upgrade`")
-			warned = true
-		default:
-			propose(ctx, n, self, &state.Command{ID: rand.Text(), Time: time.Now(), SetPortal: &state.SetPortal{By: self, Addr: addr}})
 		}
+		propose(ctx, n, self, &state.Command{ID: rand.Text(), Time: time.Now(), SetPortal: &state.SetPortal{By: self, Addr: addr}})
 	}
 }

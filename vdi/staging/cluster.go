@@ -50,7 +50,7 @@ func (w wired) Propose(ctx context.Context, cmd *state.Command) (state.Result, e
 	return w.c.Propose(ctx, cmd)
 }
 
-// Latest returns the newest map, or an error if the cluster's level is too low for staging VDIs.
+// Latest returns the newest map, or an error if the cluster is not formatted.
 func (c Cluster) Latest(ctx context.Context) (*state.Map, error) { return c.latest(ctx, "") }
 
 func (c Cluster) latest(ctx context.Context, name string) (*state.Map, error) {
@@ -59,8 +59,8 @@ func (c Cluster) latest(ctx context.Context, name string) (*state.Map, error) {
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return nil, err
 	}
-	if !m.AtLevel(2) {
-		return nil, errors.New("restoring and importing need level 2, and the cluster is at level 1: `sheep cluster upgrade` raises it")
+	if !m.Formatted() {
+		return nil, state.ErrUnformatted
 	}
 	return m, nil
 }
@@ -107,7 +107,7 @@ func (c Cluster) Discard(ctx context.Context, snap *state.VDI) error {
 	if v == nil || v.Gen != snap.Gen || v.State != state.Frozen {
 		return nil
 	}
-	_, err := c.Do(ctx, state.Command{DeleteVDI: &state.DeleteVDI{Name: v.Name, Snap: v.Tag, Purge: m.AtLevel(3)}})
+	_, err := c.Do(ctx, state.Command{DeleteVDI: &state.DeleteVDI{Name: v.Name, Snap: v.Tag, Purge: true}})
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return fmt.Errorf("delete the snapshot %s: %w", v.Address(), err)
 	}

@@ -3,19 +3,15 @@ package staging
 import (
 	"context"
 	"errors"
-	"fmt"
 
 	"github.com/sheepdog-go/sheepdog/cluster/state"
 )
 
-// Fillable returns the newest map, or an error if the cluster's level is too low for fills.
+// Fillable returns the newest map, or an error if the cluster is not formatted.
 func (c Cluster) Fillable(ctx context.Context) (*state.Map, error) {
 	m := c.current(ctx)
-	switch {
-	case !m.Formatted():
+	if !m.Formatted() {
 		return nil, state.ErrUnformatted
-	case !m.AtLevel(5):
-		return nil, fmt.Errorf("using a VDI before its data is complete needs level 5, and the cluster is at %d: `sheep cluster upgrade` raises it", m.Level())
 	}
 	return m, nil
 }

@@ -142,7 +142,7 @@ func start(ctx context.Context, o *Options, log *slog.Logger) (*Node, error) {
 			n.gateway.open(n.sheepdog.Start)
 			n.gateway.serveDirect(requests)
 			n.warnOfWeaknesses()
-			portal.Announce(settle, nodeMaps{n.Node}, port.addr, log)
+			portal.Announce(settle, nodeMaps{n.Node}, port.addr)
 		}
 	})
 	log.Info("node started", "version", version.String(), "address", n.Addr(), "directories", o.Node.Dirs, "nbd", o.Node.NBD, "socket", o.Socket.Path, "uuid", n.UUID())

@@ -145,7 +145,7 @@ func (r *Run) updateCatalog(ctx context.Context, a Source, m *state.Map, all []*
 		_, number := splitCatalogName(r.catalog)
 		next.Index, next.Number = m.Index, number+1
 		err = writeCatalog(ctx, a, prefix, next)
-		if errors.Is(err, errors.ErrUnsupported) || viewer != "" && len(names) == 0 && errors.Is(err, fs.ErrPermission) {
+		if viewer != "" && len(names) == 0 && errors.Is(err, fs.ErrPermission) {
 			return nil
 		} else if err != nil {
 			return err

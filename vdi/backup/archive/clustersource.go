@@ -16,8 +16,8 @@ import (
 	"github.com/sheepdog-go/sheepdog/vdi/staging"
 )
 
-// From level 3 on, a Cluster keeps each parent as the snapshot of a VDI that is named by its key,
-// and the copies of clones are clones of that. Each note is a VDI too, padded with zeros.
+// A Cluster keeps each parent as the snapshot of a VDI that is named by its key, and the copies of
+// clones are clones of that. Each note is a VDI too, padded with zeros.
 
 // parentAttribute of a parent's VDI holds "IDENTITY NAME" of the VDI that it was taken of.
 const parentAttribute = "sheep-backup-parent-of"
@@ -52,7 +52,7 @@ func (c *Cluster) takesParent(key, origin string) bool {
 	m := c.To.Client.Map()
 	work := m.Working(key)
 	if work == nil {
-		return m.AtLevel(3)
+		return true
 	}
 	parent := parentIn(m, work)
 	return parent != nil && parent.Origin == origin && parent.Altered == 0
@@ -140,11 +140,8 @@ func (c *Cluster) ReadNote(ctx context.Context, name string) ([]byte, error) {
 	return bytes.TrimRight(b, "\x00"), nil
 }
 
-// WriteNote returns errors.ErrUnsupported below level 3. body is text.
+// WriteNote stores a note, whose body is text.
 func (c *Cluster) WriteNote(ctx context.Context, name string, body []byte) error {
-	if !c.To.Client.Map().AtLevel(3) {
-		return errors.ErrUnsupported
-	}
 	note := &staging.Disk{Cluster: c.admin(), Name: state.BackupNotePrefix + name}
 	return note.Make(ctx, uint64(len(body)), 0, func(ctx context.Context, d *client.Disk) error {
 		_, err := vdi.NewStream(ctx, d).WriteAt(body, 0)

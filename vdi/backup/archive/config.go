@@ -38,7 +38,7 @@ func configOf(m *state.Map, now time.Time) *Config {
 		"scrub-floor":    {s.ScrubFloor, d.ScrubFloor},
 		"collect-speed":  {s.CollectSpeed, d.CollectSpeed},
 	}
-	if m.AtLevel(3) && pool != nil {
+	if pool != nil {
 		values["trash-time"] = [2]any{s.TrashTime, time.Duration(state.DefaultTrashTime)}
 		values["fill-limit"] = [2]any{s.FillLimitPercent(), state.DefaultFillLimit}
 		values["encode-after"] = [2]any{s.EncodeDelay(), state.DefaultEncodeAfter}

@@ -210,20 +210,14 @@ func (c *Cluster) rename(ctx context.Context, name, to string) error {
 // Place is the same for all clusters: their ID tells them apart.
 func (c *Cluster) Place() string { return nowhere }
 
-// Bases are the snapshots of the copy. Below level 3 a backup can continue only one that the
-// working VDI still equals.
+// Bases are the snapshots of the copy.
 func (c *Cluster) Bases(ctx context.Context, v *Subject, _ Report) (list []*Point, err error) {
 	m := staging.Newest(ctx, c.To.Client)
-	work := m.Working(v.Key)
-	if work == nil {
+	if m.Working(v.Key) == nil {
 		return nil, nil
 	}
-	last := backup.LastRestored(m, work)
 	for _, s := range m.Snapshots(v.Key) {
-		beneath := slices.Contains(m.Chain(work.Vid), state.VidGen{Vid: s.Vid, Gen: s.Gen})
-		if m.AtLevel(3) || beneath && (last == nil || s.SnapID >= last.SnapID) {
-			list = append(list, pointOf(m, s))
-		}
+		list = append(list, pointOf(m, s))
 	}
 	return list, nil
 }

@@ -47,18 +47,11 @@ func (r *Run) owns(v *state.VDI) bool {
 
 // snapshot gives each job its snapshot, or an error.
 func (r *Run) snapshot(ctx context.Context, jobs []*job) {
-	most := togetherMax
-	if !r.Client.Map().AtLevel(2) {
-		most = 1
-	}
-	if len(jobs) > 1 && most == 1 {
-		r.warn("the snapshots are taken one after the other: one moment for all needs level 2")
-	}
 	byGuest := map[string][]*job{}
 	for _, j := range jobs {
 		byGuest[j.guest()] = append(byGuest[j.guest()], j)
 	}
-	for _, batch := range batches(byGuest[""], most) {
+	for _, batch := range batches(byGuest[""], togetherMax) {
 		r.together(ctx, batch)
 	}
 	delete(byGuest, "")

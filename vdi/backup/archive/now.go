@@ -204,12 +204,12 @@ func (n *Now) begin(ctx context.Context, to *backup.Target, l Link, name string,
 		return err
 	}
 	target, m := *to, to.Client.Map()
-	if target.Final = true; target.Parent != nil && (!im.Inherits() || m.TransferOf(target.Parent.Root) != nil) {
+	if target.Parent != nil && (!im.Inherits() || m.TransferOf(target.Parent.Root) != nil) {
 		target.Parent, target.Adopt = nil, nil
 	}
 	var layer *state.VDI
 	src, h, err := n.source(ctx, l, im, target.Parent != nil)
-	if timed && m.AtLevel(6) {
+	if timed {
 		src.Options = n.optionsWith(pinFor(im.Head.Taken))
 	}
 	if err == nil {

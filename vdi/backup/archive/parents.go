@@ -54,13 +54,9 @@ func mayBeParent(parent, of *state.VDI) bool {
 	return !ownTag.MatchString(parent.Tag) && parent.Size <= of.Size
 }
 
-// planParents finds the parents that this run needs, and deletes those that nothing needs. Below
-// level 3 a run uses none, so that earlier releases can restore its backups.
+// planParents finds the parents that this run needs, and deletes those that nothing needs.
 func (r *Run) planParents(ctx context.Context, a Source, jobs []*job) {
 	m := r.Client.Map()
-	if !m.AtLevel(3) {
-		return
-	}
 	folders, err := a.Folders()
 	if err != nil {
 		r.warn(fmt.Sprintf("new backups of clones share no blocks: %v", err))
@@ -198,7 +194,7 @@ func (r *Run) store(ctx context.Context, j *job, m *state.Map, parent *state.VDI
 	return ps.checked[origin] && holds(ps.stored[origin], m, parent)
 }
 
-// holds tells a snapshot from others with its origin, which exist below level 3.
+// holds tells a snapshot from others with its origin, which releases before 0.3 made.
 func holds(h *backup.Head, m *state.Map, v *state.VDI) bool {
 	return m.OriginOf(v) == h.Origin && v.Frozen.Equal(h.Taken) && v.Size == h.Size && (v.Origin != "" || backup.Identity(m, v) == h.VDI)
 }

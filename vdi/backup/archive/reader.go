@@ -48,7 +48,7 @@ func holdEnd(name string) (time.Time, bool) {
 // holdFor holds backups until release is called. warn may be nil.
 func holdFor(ctx context.Context, a Notes, warn func(string), origins ...string) (release func()) {
 	notes, err := writeHolds(ctx, a, origins)
-	if err != nil && ctx.Err() == nil && warn != nil && !errors.Is(err, errors.ErrUnsupported) {
+	if err != nil && ctx.Err() == nil && warn != nil {
 		warn(fmt.Sprintf("the backup cannot be marked as in use, so this command fails if a run deletes it meanwhile: %v", err))
 	}
 	ctx = flow.Unwatched(context.WithoutCancel(ctx))

@@ -16,8 +16,6 @@ import (
 // disk is as for Find. If that backup cannot be restored, no older one takes its place. The VDI has
 // one snapshot, from which the next run of this archive goes on.
 func Restore(ctx context.Context, a Source, to *backup.Target, disk string, at time.Time, name string) (*backup.Head, error) {
-	final := *to
-	final.Final = true
 	m := to.Client.Map()
 	here := backup.ClusterOf(m.Cluster)
 	links, err := chooseLinks(ctx, a, disk, at, here, m, to.Warn)
@@ -28,7 +26,7 @@ func Restore(ctx context.Context, a Source, to *backup.Target, disk string, at t
 	defer holdFor(ctx, a, to.Warn, chosen.Point.Head.Origin)()
 	var h *backup.Head
 	err = following(ctx, a, links, func(links []Link) (err error) {
-		h, err = restoreLinks(ctx, a, &final, links, name)
+		h, err = restoreLinks(ctx, a, to, links, name)
 		return err
 	})
 	if damage(err) { // it is recorded now, so the choice names an older backup

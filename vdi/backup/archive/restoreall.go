@@ -80,20 +80,14 @@ func (p *Plan) Restore(ctx context.Context, to *backup.Target, o RestoreOptions)
 	defer r.hold(ctx, m)()
 	var resumed map[*Item]error
 	if o.Now != nil {
-		if _, err := staging.On(to.Client, to.Propose).Fillable(ctx); err != nil {
-			return 0, err
-		}
 		r.Jobs, resumed = beginsMax, o.Now.resumeAll(ctx, to, p)
 		m = to.Client.Map()
 	}
 	r.turns = make(chan struct{}, r.Jobs)
-	r.to.Final, r.to.Resumable = true, true
+	r.to.Resumable = true
 	r.to.Warn = r.inTurn(to.Warn)
 	if to.Omitted != nil {
 		r.to.Omitted = r.inTurn(to.Omitted)
-	}
-	if !m.AtLevel(3) && slices.ContainsFunc(p.Items, func(it *Item) bool { return it.Err == nil && it.head.Parent != "" }) {
-		r.to.Warn("clones are restored as full copies: sharing their blocks needs level 3")
 	}
 	r.mu.Lock() // until the total is known
 	for _, it := range p.Items {
@@ -102,7 +96,7 @@ func (p *Plan) Restore(ctx context.Context, to *backup.Target, o RestoreOptions)
 		if !continued {
 			work = r.prepare(ctx, m, it)
 		} else if it.Point != nil {
-			r.parentsOf(m, it) // cleanUp deletes their temporary VDIs
+			r.parentsOf(it) // cleanUp deletes their temporary VDIs
 		}
 		r.running.Go(func() {
 			present, err := work()
@@ -169,7 +163,7 @@ func (r *restoreAll) prepare(ctx context.Context, m *state.Map, it *Item) func()
 	if it.Err != nil {
 		return func() (bool, error) { return false, it.Err }
 	}
-	parents, links := r.parentsOf(m, it)
+	parents, links := r.parentsOf(it)
 	if present, err := r.Present(m, it); present || err != nil {
 		return func() (bool, error) { return present, err }
 	}
@@ -193,9 +187,9 @@ func (r *restoreAll) prepare(ctx context.Context, m *state.Map, it *Item) func()
 }
 
 // parentsOf returns the parents that an item shares, and the backups that it restores itself.
-func (r *restoreAll) parentsOf(m *state.Map, it *Item) (parents []*restoredParent, own []Link) {
+func (r *restoreAll) parentsOf(it *Item) (parents []*restoredParent, own []Link) {
 	links, err := lineage(r.parents, it.Link) // the plan has checked those that it restores
-	if err != nil || !m.AtLevel(3) {
+	if err != nil {
 		return nil, links
 	}
 	for _, l := range links[:len(links)-1] {
@@ -412,7 +406,7 @@ func (r *restoreAll) cleanUp(ctx context.Context) error {
 
 // purge deletes a VDI that backups made for their own use, with its snapshots.
 func purge(ctx context.Context, in *backup.Target, m *state.Map, name string) error {
-	cmd := state.Command{DeleteVDI: &state.DeleteVDI{Name: name, Snapshots: m.Index, Purge: m.AtLevel(3)}}
+	cmd := state.Command{DeleteVDI: &state.DeleteVDI{Name: name, Snapshots: m.Index, Purge: true}}
 	if _, err := staging.On(in.Client, in.Propose).Do(ctx, cmd); err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return fmt.Errorf("delete %s: %w", name, err)
 	}

@@ -41,7 +41,7 @@ func (r *recorder) add(ctx context.Context, snap *state.VDI) {
 func (r *recorder) flush(ctx context.Context) {
 	list := r.waiting
 	r.waiting, r.last = nil, time.Now()
-	if m := r.cluster.Client.Map(); len(list) == 0 || !m.AtLevel(3) || m.ViewerTenant() != "" {
+	if len(list) == 0 || r.cluster.Client.Map().ViewerTenant() != "" {
 		return
 	}
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), recordTimeout)
@@ -80,10 +80,10 @@ func (f *Folder) Newest(m *state.Map) *Point {
 
 // NeverBackedUp returns the VDIs that are mirrored or have existed for longer than age, expect a
 // backup, and have none in any archive. It returns none unless the folders are an archive of this
-// cluster, and the cluster is at level 3.
+// cluster.
 func NeverBackedUp(m *state.Map, folders []*Folder, age time.Duration) (names []string) {
 	here, known := backup.ClusterOf(m.Cluster), map[string]bool{}
-	if !m.AtLevel(3) || !slices.ContainsFunc(folders, func(f *Folder) bool { return f.cluster() == here }) {
+	if !slices.ContainsFunc(folders, func(f *Folder) bool { return f.cluster() == here }) {
 		return nil
 	}
 	for _, f := range folders {
@@ -179,7 +179,7 @@ func expectations(m *state.Map, cluster string) func(*Item, *entry) bool {
 		// Until the next run, a namesake counts as the VDI, unless NeverBackedUp reports it.
 		// A backup without an identity may also belong to a VDI that was renamed.
 		if v := m.Working(it.Name); v != nil {
-			return v.ExpectsBackup() && (it.head.VDI == "" || !m.AtLevel(3) || !v.LastBackup.IsZero())
+			return v.ExpectsBackup() && (it.head.VDI == "" || !v.LastBackup.IsZero())
 		}
 		return it.head.VDI == "" && lives(m, it.head)
 	}

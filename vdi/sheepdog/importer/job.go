@@ -125,7 +125,7 @@ func (j *job) place(ctx context.Context, name string, base *state.VDI, size uint
 	case base == nil && v.Parent == 0, base != nil && v.Parent == base.Vid:
 		return nil
 	case base != nil && base.Name == name:
-		return j.do(ctx, state.Command{Rollback: &state.Rollback{Name: name, Snap: number(base), Purge: j.Client.Map().AtLevel(3)}})
+		return j.do(ctx, state.Command{Rollback: &state.Rollback{Name: name, Snap: number(base), Purge: true}})
 	default:
 		if err := j.remove(ctx, name); err != nil {
 			return err
@@ -163,7 +163,7 @@ func (j *job) remove(ctx context.Context, name string) error {
 	if m.Working(name) == nil {
 		return nil
 	}
-	return j.do(ctx, state.Command{DeleteVDI: &state.DeleteVDI{Name: name, Snapshots: m.Index, Purge: m.AtLevel(3)}})
+	return j.do(ctx, state.Command{DeleteVDI: &state.DeleteVDI{Name: name, Snapshots: m.Index, Purge: true}})
 }
 
 // snapshot adds one snapshot to the unfinished disk.
@@ -219,7 +219,7 @@ func (j *job) finish(ctx context.Context) error {
 		return err
 	}
 	if j.working == nil {
-		return j.do(ctx, state.Command{DeleteVDI: &state.DeleteVDI{Name: j.name, Purge: j.Client.Map().AtLevel(3)}})
+		return j.do(ctx, state.Command{DeleteVDI: &state.DeleteVDI{Name: j.name, Purge: true}})
 	}
 	j.report(*j.working, nil, Imported)
 	return nil

@@ -156,7 +156,7 @@ func (c *conn) create(q named) (*state.VDI, error) {
 
 func (c *conn) clone(q named, base *state.VDI) (*state.VDI, error) {
 	back := base.Name == q.name // the client has deleted the disk to go back to this snapshot
-	v, err := c.do(c.ctx, state.Command{CloneVDI: &state.CloneVDI{Name: base.Name, Snap: number(base), New: q.name, Adopt: back && q.m.AtLevel(2)}})
+	v, err := c.do(c.ctx, state.Command{CloneVDI: &state.CloneVDI{Name: base.Name, Snap: number(base), New: q.name, Adopt: back}})
 	if err == nil && q.Size > v.Size {
 		v, err = c.grow(v, q.Size)
 	}
