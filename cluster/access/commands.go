@@ -44,7 +44,8 @@ func (g *Gate) Command(m *state.Map, c *Caller, cmd *state.Command) error {
 		cmd.EndOldSecrets != nil && cmd.EndOldSecrets.Host == "":
 		need = Administrator
 	case cmd.SetVDI != nil && len(cmd.SetVDI.Settings) > 0, // limits are among them
-		cmd.CloseVDI != nil && cmd.CloseVDI.ByRule != 0, // it would push the rule's snapshots out
+		cmd.SetVDI != nil && cmd.SetVDI.SetsFormerNames(), // other VDIs would join its mirror set
+		cmd.CloseVDI != nil && cmd.CloseVDI.ByRule != 0,   // it would push the rule's snapshots out
 		cmd.CloseSess != nil && cmd.CloseSess.Open != "", len(cmd.ID) > commandIDBytesMax:
 		need = max(need, Operator)
 	}

@@ -117,6 +117,7 @@ func TestTheLeastRoleForACommand(t *testing.T) {
 			`"closeSess":{"ID":1}`, `"closeSess":{"Open":"x"}`, `"replayed":{"Sess":1}`, `"closeVDI":{"Name":"mine","Also":["theirs"]}`,
 			`"unlock":{"Name":"lent"}`, `"handoverVDI":{"Name":"lent"}`, `"endHandover":{"Name":"lent"}`, `"setVDI":{"Name":"lent"}`,
 			`"setVDI":{"Name":"mine","Settings":{"iops":""}}`, `"cloneVDI":{"Name":"theirs","New":"mine"}`, `"renameVDI":{"Name":"theirs","New":"mine"}`,
+			`"setVDI":{"Name":"mine","Attributes":[{"key":"c2hlZXAtbWlycm9yLWZvcm1lci1uYW1lcw=="}]}`, // sheep-mirror-former-names
 			`"deleteVDI":{"Name":"mine"}`, `"nodeOut":{"Drain":true}`, `"setGrants":{}`},
 		Administrator: {`"nodeOut":{"Remove":true}`, `"force":{}`, `"setUser":{}`, `"setPublic":{}`},
 		Node:          {``, `"register":{}`, `"trust":{}`, `"openSess":{"Name":"mine","Client":"ann/1"}`, `"unlock":{"Name":"mine"},"force":{}`},

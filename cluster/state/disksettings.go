@@ -227,6 +227,9 @@ func (e *edit) setVDI(c *SetVDI) *Error {
 	}
 	e.putVDI(v)
 	e.afterLeaving(was)
+	if _, set := c.Settings[MirrorSetting]; set { // also to no set again, which dismisses a finding
+		e.releaseName(v)
+	}
 	e.withdrawTickets(v)
 	e.res.Vid = v.Vid
 	return nil

@@ -29,9 +29,14 @@ func (e *edit) renameVDI(c *RenameVDI) *Error {
 	}
 	e.rename(c.Name, c.New)
 	e.res.Vid = v.Vid
-	if incomplete(c.Name) || TenantOf(c.Name) != TenantOf(c.New) {
+	moved := TenantOf(c.Name) != TenantOf(c.New)
+	if moved && e.m.AtLevel(12) { // its last tenant could have put any name there
+		e.forgetNames(e.m.Working(c.New), func(string) bool { return true })
+	}
+	if incomplete(c.Name) || moved {
 		return e.giveDefaults(c.New)
 	}
+	e.succeedMember(c.New)
 	return nil
 }
 

@@ -127,9 +127,11 @@ func incomplete(name string) bool {
 	return strings.HasPrefix(name, restoringPrefix) || strings.HasSuffix(name, ImportSuffix)
 }
 
-// giveDefaults gives a working VDI that is new to its tenant the default settings that it lacks. A
-// staging VDI gets them with its name. If only the mirror set has no room, the VDI gets the others.
+// giveDefaults gives a working VDI that is new to its tenant the settings that it lacks: the mirror
+// set that goes with its name, and then the tenant's defaults. A staging VDI gets them with its
+// name. If only the default mirror set has no room, the VDI gets the others.
 func (e *edit) giveDefaults(name string) (refused *Error) {
+	e.succeedMember(name)
 	t, was := e.m.Tenant(TenantOf(name)), e.m.Working(name)
 	if t == nil || t.Defaults == nil || incomplete(name) || was.BackupHelper() {
 		return nil

@@ -86,6 +86,7 @@ func (e *edit) undeleteVDI(it TrashItem, name string) *Error {
 	}
 	e.revive(v.Vid, name, nil)
 	e.rejoin(v.Vid)
+	e.succeedMember(name)
 	return nil
 }
 

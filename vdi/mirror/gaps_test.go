@@ -19,15 +19,31 @@ func (s *site) question() string {
 	return fmt.Sprint(err)
 }
 
+func rename(a *site, name, to string) {
+	_, err := a.admin().RenameVDI(a.w.Ctx, manage.RenameRequest{Name: name, To: to})
+	a.ok(err)
+}
+
+func TestReplacementOfARenamedVDIIsMirrored(t *testing.T) {
+	small(t, func(a, b *site) {
+		a.create("system", object)
+		a.create("data", object)
+		a.w.Snapshot("data", "yesterday")
+		a.write("data", 0, noise(1, 4096))
+		b.pull(mirror.Updated)
+		rename(a, "data", "broken")
+		a.do(state.Command{CloneVDI: &state.CloneVDI{Name: "broken", Snap: "yesterday", New: "data"}})
+		a.write("data", 4096, noise(2, 4096))
+		b.pull(mirror.Updated)
+		if b.equal("system", "data", "broken"); a.finding(health.NotMirrored) != "" {
+			a.Errorf("the finding is %q", a.finding(health.NotMirrored))
+		}
+	})
+}
+
 func TestReplacedVDIIsReportedAsNotMirrored(t *testing.T) {
-	rename := func(a *site, name, to string) {
-		_, err := a.admin().RenameVDI(a.w.Ctx, manage.RenameRequest{Name: name, To: to})
-		a.ok(err)
-	}
 	remove := func(a *site, name string) { a.do(state.Command{DeleteVDI: &state.DeleteVDI{Name: name}}) }
 	for name, makeWay := range map[string]func(a *site){
-		"renamed":             func(a *site) { rename(a, "data", "broken") },
-		"renamed twice":       func(a *site) { rename(a, "data", "broken"); rename(a, "broken", "old") },
 		"deleted":             func(a *site) { remove(a, "data") },
 		"renamed and deleted": func(a *site) { rename(a, "data", "broken"); remove(a, "broken") },
 	} {
