@@ -1,6 +1,12 @@
 package vdi
 
-import "github.com/sheepdog-go/sheepdog/cluster/state"
+import (
+	"context"
+	"fmt"
+	"syscall"
+
+	"github.com/sheepdog-go/sheepdog/cluster/state"
+)
 
 // served is what a Backend knows of the one VDI or snapshot that it serves.
 type served struct {
@@ -37,3 +43,32 @@ func (s *served) currentName(m *state.Map) string {
 	}
 	return name
 }
+
+// CheckNamesake refuses a new client of a server that was started for target, if that was renamed and
+// another VDI has its name now. The client could mean either, and a guest that boots from the wrong
+// one notices nothing.
+func (b *Backend) CheckNamesake(ctx context.Context, target string) error {
+	name, snap := SplitName(target)
+	renamed, tag := SplitName(b.Current())
+	_, deleted := state.CutOutlived(renamed)
+	chosen := snap == "" && tag != "" // a time has chosen that snapshot
+	if b.o.Only == "" || b.o.Identity != 0 || renamed == name || deleted || chosen {
+		return nil
+	}
+	other, m, _ := b.c.Lookup(ctx, name, snap)
+	current := b.only(m)
+	if v, err := m.Lookup(SplitName(current)); other == nil || err != nil || v == other {
+		return nil
+	}
+	return NamesakeError{target, current, b.name()}
+}
+
+// NamesakeError is the refusal of CheckNamesake. It is syscall.EBUSY.
+type NamesakeError struct{ target, current, export string }
+
+func (e NamesakeError) Error() string {
+	return fmt.Sprintf("%s was renamed to %s, and another VDI has taken its name: for the new %[1]s, stop this sheep-nbd's guests and restart it; "+
+		"for the renamed one, restart it with `-x %[3]s %[4]s` in place of %[1]s", e.target, e.current, state.Quote(e.export), state.Quote(e.current))
+}
+
+func (NamesakeError) Unwrap() error { return syscall.EBUSY }

@@ -2,6 +2,7 @@ package claim_test
 
 import (
 	"fmt"
+	"strings"
 	"testing"
 	"time"
 
@@ -76,5 +77,39 @@ func TestG3ClaimWithoutATraceIsTakenOver(t *testing.T) {
 		if len(records) != 1 || records[0].Trace.Root != r.vm().Root {
 			t.Errorf("the records are %+v", records)
 		}
+	})
+}
+
+func TestG14NewGuestOfARenamedVDIWithANamesake(t *testing.T) {
+	bothWays(t, "", func(t *testing.T, r rig) {
+		rename := func(name, to string) {
+			r.Propose(&state.Command{RenameVDI: &state.RenameVDI{Name: name, New: to}})
+			r.Pass(time.Second)
+		}
+		refused := func() {
+			t.Helper()
+			if _, err := r.a.boot(); err == nil || !strings.Contains(err.Error(), "`-x vm damaged`") {
+				t.Fatalf("a new guest gets %v", err)
+			}
+		}
+		rename("vm", "damaged")
+		g := r.a.mustBoot()
+		g.works(0, 'A')
+		r.Create("vm", 4<<20)
+		refused()
+		g.works('A', 'B')
+		r.a.current().killNode()
+		g.works('B', 'C')
+		g.quit()
+		refused()
+
+		rename("vm", "new")
+		g = r.a.mustBoot()
+		g.works('C', 'D')
+		g.quit()
+		rename("new", "vm")
+		r.a.current().stop()
+		r.a.start().connect()
+		r.a.mustBoot().works(0, 'N')
 	})
 }

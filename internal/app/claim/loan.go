@@ -120,8 +120,13 @@ func (l *Loan) begin(ctx context.Context, borrower string) ([]*client.Disk, erro
 		return nil, err
 	}
 	k.mu.Lock()
-	check := k.loans == 0 && len(k.claims) > 0
+	check, known := k.loans == 0 && len(k.claims) > 0, k.claims[l.key] != nil
 	k.mu.Unlock()
+	if !known { // this server then refuses the guest, which the node would not do (G14)
+		if err := cl.Backend.CheckNamesake(ctx, k.cfg.Target); err != nil {
+			return nil, err
+		}
+	}
 	if check { // closing would take long, and the node could not open the VDI
 		if _, err := cl.newest(ctx); err != nil {
 			return nil, err

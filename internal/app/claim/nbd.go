@@ -2,6 +2,7 @@ package claim
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"syscall"
 	"time"
@@ -101,6 +102,9 @@ func (k *Keeper) Open(ctx context.Context, export string) (nbd.Device, nbd.Expor
 		disk, err = k.openNew(ctx, cl, g, name, snap, o)
 		return disk, err
 	})
+	if errors.As(err, new(vdi.NamesakeError)) { // not every client shows why it was refused
+		k.cfg.Logger.Warn("refusing a new guest", "err", err, "next", "restart this program in one of these ways")
+	}
 	if err != nil {
 		return nil, info, err
 	}

@@ -240,6 +240,11 @@ func (k *Keeper) share(ctx context.Context, c *claim) (*client.Disk, error) {
 
 // openNew opens a VDI for a client without a claim. The claims on that VDI come first (G4).
 func (k *Keeper) openNew(ctx context.Context, cl *Cluster, g Guest, name, snap string, o client.OpenOptions) (*client.Disk, error) {
+	if o.Identity == 0 { // otherwise the client has said which VDI it means (G14)
+		if err := cl.Backend.CheckNamesake(ctx, k.cfg.Target); err != nil {
+			return nil, err
+		}
+	}
 	if v := cl.Maps.Map().Working(name); v != nil && snap == "" {
 		k.mu.Lock()
 		for _, c := range k.claims { // a former target would take the new session for its own
