@@ -79,31 +79,6 @@ type Device interface {
 	Close() error
 }
 
-// Preparer is a Device that can look at a write before Submit.
-//
-// Deprecated: a Server calls Submit alone.
-type Preparer interface {
-	// Prepare leaves what it found in the request's Tag or Aux.
-	Prepare(r *Request)
-}
-
-// Sharer is a Device that can read beside its other calls.
-//
-// Deprecated: a Server gives every read to Submit.
-type Sharer interface {
-	// Read is Submit and Push of one OpRead.
-	Read(r *Request)
-}
-
-// Waiter is a Device that can leave what it waits for to its caller.
-//
-// Deprecated: a Server calls Push.
-type Waiter interface {
-	// PushLeaving is Push, and may return something that is to be called at once and takes its
-	// time.
-	PushLeaving() (wait func())
-}
-
 // Explainer is a Device that can say what its requests wait for. The log has it when a client has
 // left and its requests are not done.
 type Explainer interface {
@@ -112,22 +87,9 @@ type Explainer interface {
 	Waiting() []string
 }
 
-// able is a Device that is everything else too.
-type able interface {
-	Device
-	Preparer
-	Sharer
-	Waiter
-}
-
-// OnClose is d, but for done, which is told how its Close went. If d is a Preparer, a Sharer and a
-// Waiter, the result is too. It is an Explainer, if only of what d explains.
-func OnClose(d Device, done func(err error)) Device {
-	if a, ok := d.(able); ok {
-		return &closingAble{a, done}
-	}
-	return &closing{d, done}
-}
+// OnClose is d, but for done, which is told how its Close went. It is an Explainer, if only of what
+// d explains.
+func OnClose(d Device, done func(err error)) Device { return &closing{d, done} }
 
 type closing struct {
 	Device
@@ -144,27 +106,12 @@ func (d *closing) Close() error {
 // Waiting implements Explainer.
 func (d *closing) Waiting() []string { return waitingOf(d.Device) }
 
-// Waiting implements Explainer.
-func (d *closingAble) Waiting() []string { return waitingOf(d.able) }
-
 // waitingOf is what a Device says of its requests, nothing if it is no Explainer.
 func waitingOf(d Device) []string {
 	if x, ok := d.(Explainer); ok {
 		return x.Waiting()
 	}
 	return nil
-}
-
-type closingAble struct {
-	able
-	done func(error)
-}
-
-// Close implements Device.
-func (d *closingAble) Close() error {
-	err := d.able.Close()
-	d.done(err)
-	return err
 }
 
 // check completes an ExportInfo with defaults and refuses one that the protocol can't express.

@@ -86,9 +86,6 @@ type Config struct {
 	// ObserveExport, if set, is called when a connection has opened an export, with the export's
 	// canonical name. Its result, unless nil, is told of that connection's requests as Observe is.
 	ObserveExport func(export string) Observer
-
-	// Deprecated: Quiet is not called.
-	Quiet func() bool
 }
 
 // Observer is told of each answered request: see [Config.Observe].

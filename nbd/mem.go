@@ -138,9 +138,6 @@ func (d *MemDisk) Submit(r *Request) {
 	r.Queue(nil)
 }
 
-// Read implements Sharer.
-func (d *MemDisk) Read(r *Request) { d.Submit(r) }
-
 // Push implements Device.
 func (d *MemDisk) Push() {}
 

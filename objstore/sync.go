@@ -84,16 +84,6 @@ func (s *Store) Sync(done func(error)) {
 	y.mu.Unlock()
 }
 
-// SyncHere is Sync.
-//
-// Deprecated: no caller makes a round itself.
-func (s *Store) SyncHere(done func(error)) { s.Sync(done) }
-
-// SyncsHere is false.
-//
-// Deprecated: see SyncHere.
-func (s *Store) SyncsHere() bool { return false }
-
 // SyncWait is Sync for callers that wait for it, for no longer than the disk
 // lives.
 func (s *Store) SyncWait() error {

@@ -19,7 +19,6 @@ type blockDevice struct {
 
 func (d *blockDevice) Submit(r *block.Request) {
 	q := requests.Get().(*request)
-	q.op.Sums = q.op.Sums[:0]
 	q.fill(r)
 	d.d.Submit(&q.op, &d.b)
 }

@@ -61,28 +61,6 @@ var requests = sync.Pool{New: func() any {
 	return q
 }}
 
-// Prepare sums a write's blocks, which Submit does otherwise.
-//
-// Deprecated: a server calls Submit alone.
-func (d *Device) Prepare(r *nbd.Request) {
-	q := requests.Get().(*request)
-	q.op.Sums = client.AppendSums(q.op.Sums[:0], r.Offset, r.Data)
-	r.Tag = q
-}
-
-// batches are those of large reads.
-var batches = sync.Pool{New: func() any { return new(wire.Batch) }}
-
-// Read is Submit and Push of a read, and may be called beside them.
-//
-// Deprecated: a server gives reads to Submit.
-func (d *Device) Read(r *nbd.Request) {
-	b := batches.Get().(*wire.Batch)
-	d.submit(r, b)
-	b.End()
-	batches.Put(b)
-}
-
 // Submit starts a request. A change may have to wait until another client has left the disk.
 func (d *Device) Submit(r *nbd.Request) {
 	switch r.Op {
@@ -95,11 +73,7 @@ func (d *Device) Submit(r *nbd.Request) {
 }
 
 func (d *Device) submit(r *nbd.Request, b *wire.Batch) {
-	q, prepared := r.Tag.(*request)
-	if !prepared {
-		q = requests.Get().(*request)
-		q.op.Sums = q.op.Sums[:0]
-	}
+	q := requests.Get().(*request)
 	q.r = r
 	br := block.Request{Offset: r.Offset, Length: r.Length, FUA: r.FUA, NoHole: r.NoHole && !d.thin,
 		Data: r.Data, Buffer: r.Buffer(), Gone: &d.gone, From: (*nbdAnswerer)(r)}
@@ -140,14 +114,6 @@ func (a *nbdAnswerer) Queue(err error) block.Flusher { return (*nbd.Request)(a).
 
 // Push starts what Submit gathered.
 func (d *Device) Push() { d.b.End() }
-
-// PushLeaving is Push.
-//
-// Deprecated: it leaves nothing to its caller, and returns nil.
-func (d *Device) PushLeaving() (wait func()) {
-	d.Push()
-	return nil
-}
 
 // Waiting says what the connection's requests wait for that are under way.
 func (d *Device) Waiting() []string { return d.d.Waiting(&d.gone) }

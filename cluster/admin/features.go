@@ -78,14 +78,7 @@ type Path struct {
 	Network Network // connects over this path alone
 }
 
-// FamilyChecker is a LocalNode that supplies Features.CheckFamily by itself.
-//
-// Deprecated: set Features.CheckFamily.
-type FamilyChecker interface {
-	CheckFamily(ctx context.Context, root uint32, only []uint32, event func(CheckEvent)) error
-}
-
-func (f Features) withDefaults(node LocalNode) Features {
+func (f Features) withDefaults() Features {
 	for _, is := range []*func() bool{&f.Resting, &f.Member, &f.Replacing, &f.Formatting} {
 		if *is == nil {
 			*is = func() bool { return false }
@@ -108,9 +101,6 @@ func (f Features) withDefaults(node LocalNode) Features {
 	}
 	if f.Footprints == nil {
 		f.Footprints = func() manage.Footprints { return manage.Footprints{} }
-	}
-	if released, ok := node.(FamilyChecker); ok && f.CheckFamily == nil {
-		f.CheckFamily = released.CheckFamily
 	}
 	return f
 }

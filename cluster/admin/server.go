@@ -137,7 +137,7 @@ func NewServerOn(n Network, node LocalNode, log *slog.Logger, also ...Metrics) *
 // New returns the API of node; Serve it.
 func New(node LocalNode, cfg Config) *Server {
 	log := cmp.Or(cfg.Logger, slog.Default())
-	s := &Server{node: node, can: cfg.Features.withDefaults(node), log: log, gate: cfg.Gate, dial: NewClient, peers: map[string]*Client{}, data: cfg.Data, page: cfg.Page, traffic: cmp.Or(cfg.Traffic, new(traffic.Table))}
+	s := &Server{node: node, can: cfg.Features.withDefaults(), log: log, gate: cfg.Gate, dial: NewClient, peers: map[string]*Client{}, data: cfg.Data, page: cfg.Page, traffic: cmp.Or(cfg.Traffic, new(traffic.Table))}
 	if cfg.Network != nil {
 		s.dial = func(addr string) *Client { return NewClientOn(cfg.Network, addr) }
 	}

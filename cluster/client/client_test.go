@@ -49,26 +49,6 @@ func TestPiecesOfEverySizeComeBack(t *testing.T) {
 	})
 }
 
-// TestSumsOfTheCaller: checksums that the caller brings go with the pieces they are of. Nodes
-// compare each with its block.
-func TestSumsOfTheCaller(t *testing.T) {
-	each(t, world.Options{Nodes: 1}, func(t *testing.T, w *world.World, c *client.Client) {
-		d := open(t, c, "alpha")
-		off, data := uint64(object-2*client.BlockSize), pattern(object+5*client.BlockSize, 9)
-		if err := do(d, &client.Op{Kind: wire.KindWrite, Off: off, Len: uint64(len(data)), Data: data, Sums: client.AppendSums(nil, off, data)}); err != nil {
-			t.Fatal(err)
-		}
-		got := make([]byte, len(data))
-		if err := do(d, &client.Op{Kind: wire.KindRead, Off: off, Len: uint64(len(data)), Data: got}); err != nil || !bytes.Equal(got, data) {
-			t.Errorf("comes back changed (%v)", err)
-		}
-		if s := client.AppendSums(nil, 512, data); s != nil {
-			t.Error("a write that is not whole blocks has no checksums of blocks")
-		}
-		closeAll(t, c, d)
-	})
-}
-
 // TestWhatNobodyWaitsForIsGivenUp: a request of many objects ends soon when nobody waits for it any
 // more.
 func TestWhatNobodyWaitsForIsGivenUp(t *testing.T) {

@@ -37,8 +37,8 @@ const ProgramHeader = "Sec-Sheepdog-Program"
 // Client is the Go client of a cluster, by way of one node. It is safe for concurrent use.
 //
 // It has every operation of [Manager]. These run in the caller's process, on the routes for the map
-// and for commands: so they work with nodes of every release, and a command whose answer is lost
-// can be repeated without being applied twice.
+// and for commands: so they work with nodes of the previous release, and a command whose answer is
+// lost can be repeated without being applied twice.
 type Client struct {
 	*Manager
 	addr string

@@ -28,18 +28,6 @@ var mention = regexp.MustCompile("`[^`]*`" + `|(?:([\w.-]+) \(|(\())?((?:\[[\w:.
 // Spell turns each node's address in a text, and each "NAME (ADDRESS)", into the name. It leaves
 // commands in backquotes and other addresses in parentheses alone.
 func (l Labels) Spell(text string) string {
-	return l.replace(text, func(name, _ string) string { return name })
-}
-
-// Apply turns each node's address in a text into "NAME (ADDRESS)". It leaves commands in backquotes
-// and addresses in parentheses alone, so it can be applied twice.
-//
-// Deprecated: Use Spell. Texts for people call a node by its name alone.
-func (l Labels) Apply(text string) string {
-	return l.replace(text, func(name, addr string) string { return name + " (" + addr + ")" })
-}
-
-func (l Labels) replace(text string, spelling func(name, addr string) string) string {
 	if len(l) == 0 || !strings.Contains(text, ":") {
 		return text
 	}
@@ -48,9 +36,9 @@ func (l Labels) replace(text string, spelling func(name, addr string) string) st
 		word, opened, addr, closed := parts[1], parts[2], parts[3], parts[4]
 		switch name := l[addr]; {
 		case name != "" && word == "" && opened == "":
-			return spelling(name, addr) + closed
+			return name + closed
 		case name != "" && word == name && closed != "":
-			return spelling(name, addr)
+			return name
 		}
 		return found
 	})

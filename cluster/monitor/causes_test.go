@@ -47,14 +47,10 @@ func TestCauses(t *testing.T) {
 func TestAddressesInTextGetNames(t *testing.T) {
 	labels := manage.Labels{"10.0.0.1:7000": "a", "[fd00::2]:7000": "b"}
 	const text = "10.0.0.1:7000: see [fd00::2]:7000, 110.0.0.1:7000 and 10.0.0.1:70001; run `sheep -a 10.0.0.1:7000`"
-	const want = "a (10.0.0.1:7000): see b ([fd00::2]:7000), 110.0.0.1:7000 and 10.0.0.1:70001; run `sheep -a 10.0.0.1:7000`"
-	//lint:ignore SA1019 a released name has to keep working
-	if got := labels.Apply(labels.Apply(text)); got != want {
-		t.Errorf("got %q", got)
-	}
+	const labelled = "a (10.0.0.1:7000): see b ([fd00::2]:7000), 110.0.0.1:7000 and 10.0.0.1:70001; run `sheep -a 10.0.0.1:7000`"
 	for given, want := range map[string]string{
 		text:                           "a: see b, 110.0.0.1:7000 and 10.0.0.1:70001; run `sheep -a 10.0.0.1:7000`",
-		want:                           "a: see b, 110.0.0.1:7000 and 10.0.0.1:70001; run `sheep -a 10.0.0.1:7000`",
+		labelled:                       "a: see b, 110.0.0.1:7000 and 10.0.0.1:70001; run `sheep -a 10.0.0.1:7000`",
 		"it waits (for 10.0.0.1:7000)": "it waits (for a)",
 		"ca (10.0.0.1:7000) is old":    "ca (10.0.0.1:7000) is old",
 	} {

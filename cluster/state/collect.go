@@ -70,9 +70,7 @@ func (m *Map) heirsOf(deadNewestFirst []*VDI, basesStay bool) map[uint32]*VDI {
 // CollectedIn says whether a group has reported a deleted VDI collected.
 func (m *Map) CollectedIn(v *VDI, group GroupID) bool { return m.collectedIn(v, group) }
 
-// Plan says what a group's collector does about a deleted VDI.
-//
-// Deprecated: CollectSteps says it of all deleted VDIs at once.
+// Plan says what one group may do about one deleted VDI. A collector's report is checked by it.
 type Plan struct {
 	Do      PlanKind
 	Into    uint32 // PlanMerge: the heir, and its generation

@@ -186,14 +186,6 @@ func (b *Batch) EndOrReplace(successor func()) bool {
 	return true
 }
 
-// EndLeaving is End.
-//
-// Deprecated: it leaves nothing to its caller, and returns nil.
-func (b *Batch) EndLeaving() (wait func()) {
-	b.End()
-	return nil
-}
-
 // commit writes a journal. Its groups see an error when they finish. It returns false if the caller
 // was replaced.
 func (b *Batch) commit(c Committer, successor func()) bool {

@@ -34,8 +34,6 @@ type Request struct {
 	// Mark is where the log stood when a read with FlagMark was answered. For ReadOwn the client
 	// sets it.
 	Mark Mark
-	// Deprecated: Sole is not set.
-	Sole bool
 
 	// To is told the outcome, exactly once, without any lock held.
 	To Answerer

@@ -22,7 +22,6 @@ import (
 // unset are hooks that no program sets, and why that is right.
 var unset = map[string]string{
 	"cluster/node.Config.Finder": "a simulation's gossip; without it the node uses package gossip",
-	"nbd.Config.Quiet":           "deprecated: nobody calls it",
 }
 
 // TestHooksAreSet: each func field of a Config or an Options, and of the structs of ours in it, is

@@ -49,7 +49,7 @@ func (c *catalog) addLinters() {
 		{"staticcheck", "go", `tool=$(scripts/go-tool staticcheck); "$tool" ./...; cd integrations/csi; "$tool" ./...`},
 		{"vet", "go", `go vet ./...; go vet -C integrations/csi ./...`},
 		// The gate has compared the newest release with all earlier ones.
-		{"api", "go history", `scripts/check-api "$(scripts/releases | awk 'END { print $1 }')"`},
+		{"api", "go history", "scripts/check-api"},
 		{"deadcode", "go", `scripts/check-deadcode`},
 		{"actionlint", "", `"$(scripts/go-tool actionlint)" .github/workflows/*.yml`},
 		{"shellcheck", "shellcheck", `scripts/check-shell`},
@@ -63,9 +63,6 @@ func (c *catalog) addLinters() {
 			j.prepared, j.compiles = append(j.prepared, "prepare/compile/tests", "prepare/csi"), "./..."
 		}
 	}
-	j := c.add("api", long|gate, background, "scripts/check-api")
-	j.needs, j.after = []string{"history"}, []string{"lint/api"}
-	j.inputs = []string{theProduct, "scripts/check-api"}
 }
 
 // goTest adds tests of one package. Go's limit is shorter than the job's, since Go shows the
