@@ -48,7 +48,6 @@ func (c *catalog) addLinters() {
 		{"gofmt", "", `git ls-files -co --exclude-standard '*.go' | xargs gofmt -l | (! grep .)`},
 		{"staticcheck", "go", `tool=$(scripts/go-tool staticcheck); "$tool" ./...; cd integrations/csi; "$tool" ./...`},
 		{"vet", "go", `go vet ./...; go vet -C integrations/csi ./...`},
-		// The gate has compared the newest release with all earlier ones.
 		{"api", "go history", "scripts/check-api"},
 		{"deadcode", "go", `scripts/check-deadcode`},
 		{"actionlint", "", `"$(scripts/go-tool actionlint)" .github/workflows/*.yml`},
@@ -129,7 +128,7 @@ func (c *catalog) addShort() {
 
 var (
 	// These packages have many goroutines. The first group is still quick with the race detector.
-	racedInCI = regexp.MustCompile(`^(nbd|nvme|vhost|cluster/(wire|lease|gossip|guard))(/|$)`)
+	racedInCI = regexp.MustCompile(`^(nbd|internal/(nvme|vhost)|cluster/(wire|lease|gossip|guard))(/|$)`)
 	racedLong = regexp.MustCompile(`^(cluster/(admin|client|consensus)|objstore|vdi/(backup|fill|mirror))(/|$)|` +
 		`^(cluster/(replica|collect|transfer|erasure|holder|node|simulation)|internal/app/(claim|daemon|direct)|tests/world|vdi)$`)
 	// The detector can crash when two threads run timers of one synctest bubble at the same moment
