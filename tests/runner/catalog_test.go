@@ -33,9 +33,6 @@ func TestCatalogMatchesTheTree(t *testing.T) {
 				t.Errorf("%s: %d jobs have the name %s", j.name, known[name], name)
 			}
 		}
-		if _, ok := subjects[j.part()]; within(j.name, "end-to-end") && !ok {
-			t.Errorf("add %s to subjects", j.part())
-		}
 	}
 	for part, dirs := range subjects {
 		if !slices.Contains(partsOf(c.jobs), part) {
@@ -49,6 +46,29 @@ func TestCatalogMatchesTheTree(t *testing.T) {
 	}
 	if _, err := parseExemptions(c.tree.text[exemptFile]); err != nil {
 		t.Error(err)
+	}
+}
+
+func TestHuntsRepeatWithReplicationAndTheStore(t *testing.T) {
+	c := realCatalog(t)
+	hunts := filter(c.jobs, func(j *job) bool {
+		return j.name == "aimed" || j.name == "site" || strings.Contains(j.name, "powercut")
+	})
+	if len(hunts) < 4 {
+		t.Fatalf("only %d tests found", len(hunts))
+	}
+	for _, file := range []string{"cluster/replica/takeover.go", "cluster/client/op.go", "objstore/journal.go"} {
+		before := map[*job]string{}
+		for _, j := range hunts {
+			before[j] = c.tree.digest(j)
+		}
+		c.tree.text[file] += "\n"
+		clear(c.tree.sums)
+		for _, j := range hunts {
+			if j.tiers&gate == 0 || c.tree.digest(j) == before[j] {
+				t.Errorf("the gate does not repeat %s after a change of %s", j.name, file)
+			}
+		}
 	}
 }
 

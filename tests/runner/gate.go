@@ -44,12 +44,12 @@ func checkGate(t *tree, r record, jobs []*job) error {
 		s, line := r.standing(t, j), j.name
 		if entries := r[j.name]; s != missing {
 			line += " at " + entries[len(entries)-1].commit
-			printRecoveries(entries)
 		}
 		lines[s] = append(lines[s], line)
 	}
 	var totals []string
-	var err error
+	err := checkCauses(t, r, jobs)
+	complete := true
 	for _, s := range []standing{current, older, excused, missing, outdated, failing} {
 		totals = append(totals, fmt.Sprint(len(lines[s]), " ", s))
 		for _, line := range lines[s] {
@@ -57,34 +57,15 @@ func checkGate(t *tree, r record, jobs []*job) error {
 				fmt.Printf("%s: %s\n", s, line)
 			}
 			if !s.counts() {
-				err = errFailed
+				complete, err = false, errFailed
 			}
 		}
 	}
 	fmt.Println(strings.Join(totals, ", "))
-	if err != nil {
+	if !complete {
 		fmt.Println("The record is incomplete. To continue, run: scripts/test gate")
 	}
 	return err
-}
-
-// printRecoveries prints each failure that a pass has followed.
-func printRecoveries(entries []entry) {
-	var failures []entry
-	for _, e := range entries {
-		if e.outcome.bad() {
-			failures = append(failures, e)
-		} else if e.outcome == passed {
-			for _, f := range failures {
-				how := "after a change"
-				if f.sameTree(e) {
-					how = "unchanged"
-				}
-				fmt.Printf("later passed %s: %s (%s at %s, %s)\n", how, f.name, f.outcome, f.commit, f.ended)
-			}
-			failures = nil
-		}
-	}
 }
 
 // printTimes prints the sums of each job's last pass.

@@ -21,12 +21,16 @@ const (
 	testLibraries = ":libraries" // the Go packages that the tests of other packages import
 )
 
-// subjects says which directories of the product each part of the long tests is about. A change
-// there repeats the part. That is a judgment: nearly every test runs nearly all of the product.
+// core is replication and the store. A fault there can lose data.
+const core = "cluster/client cluster/lead cluster/lease cluster/replica cluster/state cluster/wire objstore"
+
+// subjects says which directories of the product a part of the long tests is about. A change there
+// repeats the part. That is a judgment: nearly every test runs nearly all of the product. A part
+// without a row is repeated after every change of the product.
 var subjects = map[string]string{
 	"end-to-end/backup":       "vdi/backup vdi/fill vdi/mirror",
 	"end-to-end/cli":          "cmd internal/app/cli",
-	"end-to-end/failures":     "cluster/gossip cluster/guard cluster/lease cluster/replica cluster/wire",
+	"end-to-end/failures":     "cluster/gossip cluster/guard " + core,
 	"end-to-end/hosts":        "internal/app/libvirt internal/app/setup scripts/debian scripts/systemd",
 	"end-to-end/integrations": "", // each test names its directory of integrations
 	"end-to-end/load":         "cluster/wire internal/membudget objstore",
@@ -35,17 +39,18 @@ var subjects = map[string]string{
 	"end-to-end/nodes":        "cluster/node cluster/place cluster/state cluster/transfer internal/app/daemon",
 	"end-to-end/nvme":         "internal/nvme",
 	"end-to-end/packaging":    "go.mod scripts/debian scripts/packaging scripts/systemd",
-	"end-to-end/recovery":     "cluster/consensus cluster/replica objstore",
+	"end-to-end/recovery":     "cluster/consensus " + core,
 	"end-to-end/security":     "cluster/trust internal/app/certs",
 	"end-to-end/vdi":          "cluster/collect cluster/erasure vdi/* vdi/crypt vdi/fill vdi/image",
 	"beyond":                  "cluster/replica",
 	"damage":                  "cluster/consensus cluster/replica objstore",
+	"mutations":               "", // each patch names its packages
 	"nvme-hosts":              "internal/nvme",
 	"old-images":              "cluster/replica",
 	"overwrites":              "cluster/erasure",
 	"robot":                   "cluster/health",
 	"simulation":              "cluster objstore vdi/*",
-	"site":                    "internal/app/libvirt internal/app/setup scripts/systemd",
+	"site":                    "internal/app/libvirt internal/app/setup scripts/systemd " + core,
 }
 
 // tree is the working tree when the run began, without the record and the files that git ignores.
@@ -157,7 +162,11 @@ func (t *tree) digest(j *job) string {
 	for _, input := range j.inputs {
 		h.Write(t.sum(input, everything))
 	}
-	for dir := range strings.FieldsSeq(subjects[j.part()]) {
+	dirs, hasRow := subjects[j.part()]
+	if !hasRow {
+		dirs = theProduct
+	}
+	for dir := range strings.FieldsSeq(dirs) {
 		h.Write(t.sum(dir, theProduct))
 	}
 	return fmt.Sprintf("%.5x", h.Sum(nil))

@@ -182,6 +182,9 @@ func (r *run) finish(res result) {
 	if len(res.failures) == 0 {
 		os.Remove(res.log)
 	} else if res.log != "" {
+		if r.tier == gate && os.Link(res.log, e.outputFile()) != nil {
+			fmt.Println("    Keep its output, in case it passes the next time.")
+		}
 		r.kept = append(r.kept, res.log)
 	}
 }

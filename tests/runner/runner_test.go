@@ -200,8 +200,8 @@ func TestWhatAChangeRepeats(t *testing.T) {
 		{"docs/page.md", "page"},
 		{"tests/e2e/lib/lib.sh", "ci"},
 		{"tests/e2e/lib/lib-x.sh", "nvme"},
-		{"internal/nvme/x.go", "ci nvme"},
-		{"objstore/x.go", "ci"},
+		{"internal/nvme/x.go", "ci nvme page"},
+		{"objstore/x.go", "ci page"},
 	} {
 		p.write(c[0], p.read(c[0])+"\n")
 		p.commit() // with the record
@@ -211,16 +211,22 @@ func TestWhatAChangeRepeats(t *testing.T) {
 	p.commit()
 	clone := project{t, t.TempDir(), p.tmp}
 	p.shell("git clone -q --depth 1 file://$PWD " + clone.dir)
-	clone.run("gate --check", 0, "1 passed, 2 passed with an older product")
+	clone.run("gate --check", 0, "2 passed, 1 passed with an older product")
 }
 
-func TestFailureStaysVisible(t *testing.T) {
+func TestFlakyTestNeedsACause(t *testing.T) {
 	p := newProject(t)
 	p.test("x/a", "", "echo evidence; mkdir .test/once && exit 1; "+pass)
 	p.run("gate", 1, "Output: .test/logs/")
 	p.run("gate", 0)
+	failure := strings.TrimSpace(p.shell(`awk '$2 == "FAIL" { print $1, $3 }' ` + gateRecord))
+	for _, causes := range []string{"", failure + ":\n", "2020-01-01T00:00:00Z end-to-end/x/a: another failure\n"} {
+		p.write(causesFile, causes)
+		p.run("gate --check", 1, "passed unchanged after a failure", failure+": CAUSE", ".test/failure-")
+	}
+	p.write(causesFile, failure+": it fails once on purpose\n")
 	p.run("gate --check", 0, "later passed unchanged: end-to-end/x/a (FAIL")
-	if logs := p.shell("cat .test/logs/*/*"); logs != "evidence\n" {
+	if logs := p.shell("cat .test/failure-*"); logs != "evidence\n" {
 		t.Errorf("the logs have %q, want the output of the failure alone", logs)
 	}
 }
