@@ -49,6 +49,7 @@ func (c *catalog) addLinters() {
 		{"staticcheck", "go", `tool=$(scripts/go-tool staticcheck); "$tool" ./...; cd integrations/csi; "$tool" ./...`},
 		{"vet", "go", `go vet ./...; go vet -C integrations/csi ./...`},
 		{"api", "go history", "scripts/check-api"},
+		{"plain", "history", `go run ./tests/tools/plain "$(scripts/releases | awk 'END { print $3 }')"`},
 		{"deadcode", "go", `scripts/check-deadcode`},
 		{"actionlint", "", `"$(scripts/go-tool actionlint)" .github/workflows/*.yml`},
 		{"shellcheck", "shellcheck", `scripts/check-shell`},
