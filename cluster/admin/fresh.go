@@ -16,9 +16,18 @@ const (
 	freshPause = 100 * time.Millisecond
 )
 
-// newest is the agreed map, with everything that was agreed before the call. A node that was just
-// started, or is cut off, has an older one, which lacks disks.
+// newest is newestOfAnyLevel, but refuses a cluster whose level has yet to be raised.
 func (s *Server) newest(ctx context.Context) (*state.Map, error) {
+	m, err := s.newestOfAnyLevel(ctx)
+	if err == nil && m.Outdated() {
+		return nil, state.ErrOutdated
+	}
+	return m, err
+}
+
+// newestOfAnyLevel is the agreed map, with everything that was agreed before the call. A node that
+// was just started, or is cut off, has an older one, which lacks disks.
+func (s *Server) newestOfAnyLevel(ctx context.Context) (*state.Map, error) {
 	if s.can.Replacing() && s.node.Cluster() == "" {
 		return nil, s.errNoMap()
 	}

@@ -110,7 +110,7 @@ func (s *Server) admit(ctx context.Context, rt route, v *visit) (err error) {
 	if v.rights, err = s.gate.Require(m, v.caller, need); err != nil || v.rights.User == nil || !rt.changes() {
 		return err
 	}
-	if m, err = s.newest(ctx); err == nil {
+	if m, err = s.newestOfAnyLevel(ctx); err == nil {
 		v.rights, err = s.gate.Require(m, v.caller, need)
 	}
 	return err

@@ -5,6 +5,7 @@ import (
 	"crypto/rand"
 	"fmt"
 	"net/http"
+	"strings"
 	"time"
 
 	"github.com/sheepdog-go/sheepdog/cluster/manage"
@@ -14,18 +15,27 @@ import (
 
 // postUpgrade raises the cluster's level to the newest that all programs can do.
 func (s *Server) postUpgrade(_ http.ResponseWriter, r *http.Request) (any, error) {
-	if !s.node.Map().Formatted() {
+	m, err := s.newestOfAnyLevel(r.Context())
+	if err != nil {
+		return nil, err
+	}
+	if !m.Formatted() {
 		return nil, s.errNoMap()
 	}
 	ctx, cancel := context.WithTimeoutCause(r.Context(), proposeWait, ErrNoAnswer)
 	defer cancel()
-	m := s.node.Map()
-	l := monitor.LevelsOf(m, s.monitor.Nodes(ctx))
+	nodes := s.monitor.Nodes(ctx)
+	l := monitor.LevelsOf(m, nodes)
 	switch {
 	case l.Now == l.Newest:
 		return l, nil
-	case l.Can <= l.Now:
+	case l.Can <= l.Now, l.Can < state.OldestLevel:
 		return nil, fmt.Errorf("the cluster stays at level %d: install the newer release first for %s", l.Now, manage.BehindNames(l.Behind))
+	}
+	if m.Outdated() {
+		if err := confirmAbsent(r, nodes, l.Can); err != nil {
+			return nil, err
+		}
 	}
 	raise := &state.Raise{Level: l.Can}
 	for _, n := range m.Nodes { // as they were before they were asked
@@ -42,4 +52,25 @@ func (s *Server) postUpgrade(_ http.ResponseWriter, r *http.Request) (any, error
 	}
 	l.Now = l.Can
 	return l, nil
+}
+
+// confirmAbsent refuses to raise the level without some nodes, unless the request has force.
+func confirmAbsent(r *http.Request, nodes []Node, level int) error {
+	var flags struct {
+		Force bool `query:"force"`
+	}
+	if err := bind(r, &flags); err != nil {
+		return err
+	}
+	var absent []string
+	for _, n := range nodes {
+		if n.Self == nil {
+			absent = append(absent, n.Addr())
+		}
+	}
+	if len(absent) == 0 || flags.Force {
+		return nil
+	}
+	return refuse(manage.ErrUnconfirmed, "These nodes do not respond: %s. At level %d they can return only with this release, "+
+		"and the level cannot be lowered.", strings.Join(absent, ", "), level)
 }

@@ -107,11 +107,15 @@ func Watch(ctx context.Context, cfg WatchConfig) (*Watcher, error) {
 			w.Close()
 			return nil, err
 		}
+		if w.Map().Outdated() { // an older node has sent it
+			w.Close()
+			return nil, state.ErrOutdated
+		}
 		return w, nil
 	case <-ctx.Done():
 		w.Close()
 		why := context.Cause(ctx)
-		if errors.Is(why, fs.ErrPermission) || errors.Is(why, state.ErrNewer) {
+		if errors.Is(why, fs.ErrPermission) || errors.Is(why, state.ErrNewer) || errors.Is(why, state.ErrOutdated) {
 			return nil, why
 		}
 		if w.why != nil {
@@ -305,6 +309,10 @@ func (w *Watcher) follow() {
 			}
 			if errors.Is(why, state.ErrNewer) {
 				newer = why
+			}
+			if w.Map() == nil && errors.Is(why, state.ErrOutdated) {
+				w.giveUp(state.ErrOutdated)
+				return
 			}
 			if s.useful.Load() {
 				why, rescued, newer = nil, nil, nil
@@ -522,6 +530,8 @@ func (s *watchStream) Frame(conn *wire.Conn, f *wire.Frame, _ *wire.Batch) {
 			err = &state.Error{Code: state.Denied, Text: string(f.Meta)}
 		} else if strings.HasPrefix(string(f.Meta), levelRefusalPrefix) {
 			err = levelRefusal(f.Meta)
+		} else if string(f.Meta) == state.ErrOutdated.Error() {
+			err = state.ErrOutdated
 		}
 	case wire.KindWho | wire.KindAnswer:
 		takeNames(f)

@@ -1,10 +1,13 @@
 package consensus
 
 import (
+	"slices"
 	"sync/atomic"
 	"time"
 
 	"github.com/hashicorp/raft"
+
+	"github.com/sheepdog-go/sheepdog/cluster/state"
 )
 
 // quietTime is how long a leader keeps quiet if no other node that it asked was elected: time for
@@ -68,6 +71,24 @@ func (c *Consensus) GiveWay() bool {
 		c.giving.beginQuiet(time.Now())
 	}()
 	return true
+}
+
+// GiveWayToOlder is GiveWay for the leader of an outdated cluster, which only older programs can
+// serve. It does nothing if no voter runs one.
+func (c *Consensus) GiveWayToOlder() {
+	voters := c.Voters()
+	older := slices.DeleteFunc(c.cfg.Others(), func(p Peer) bool { return p.Level >= state.NewestLevel || !slices.Contains(voters, p.UUID) })
+	if len(older) == 0 || c.giving.now.Swap(true) {
+		return
+	}
+	go func() {
+		defer c.giving.now.Store(false)
+		for _, p := range older {
+			if c.succeeded(Server{UUID: p.UUID, Addr: p.Addr}) {
+				return
+			}
+		}
+	}()
 }
 
 // succeeded has a voter stand for election, and says whether another node leads soon after.

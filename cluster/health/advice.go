@@ -72,14 +72,11 @@ const (
 		"If none is left, start a new node in an empty directory without --replace, and give up the old one's copies with `sheep node rm`"
 	ForForeignFiles = "mount this node's own drive there, or put back the files that were overwritten. " + ForNewNode
 	ForNewNode      = "If that is impossible, keep the directory, start a new node in an empty one, and give up the old one's copies with `sheep node rm`"
-	ForNoReplace    = "restore its first directory if you can. " +
-		"Otherwise `sheep node rm` gives up the old node's copies; keep its drives until a new node in empty directories has resynced"
-	ForRemovedNode = "keep it while the cluster lacks any data, " +
+	ForRemovedNode  = "keep it while the cluster lacks any data, " +
 		"which `sheep disk export` can read from it, and start a new node in other, empty directories, without --replace"
 	ForRescuedDrives = "With its first directory, the node returns by " +
 		"`sheep cluster rescue --undo`. Otherwise save what you need with `sheep disk export`, and start a new node in other, empty directories"
-	ForNoReturn = "Stop it, and remove it there with `sheep node rm`; " + state.AfterRemoval
-	ForNoLog    = "start the other nodes (of two nodes, the other needs this release); " +
+	ForNoLog = "start the other nodes; " +
 		"if they or their logs are lost, run `sheep cluster rescue` on a node that has its log, which gives up what only they know"
 )
 

@@ -9,6 +9,7 @@ const (
 	Superseded   Code = "superseded"
 	Rescuing     Code = "rescuing"
 	Joining      Code = "joining"
+	LevelTooOld  Code = "level-too-old"
 	ShuttingDown Code = "shutting-down"
 	NoQuorum     Code = "no-quorum"
 	CutOff       Code = "cut-off"
@@ -121,6 +122,7 @@ var Kinds = []Kind{
 	{Superseded, Critical, "This node is not serving: the cluster was rescued without it."},
 	{Rescuing, Critical, "Guests are paused: the cluster is being rescued."},
 	{Forked, Critical, "A node is not serving: it has data that the other nodes lack."},
+	{LevelTooOld, Critical, "This node is not serving: the cluster's level is too old for its program."},
 	{Joining, Warning, "This node is waiting for its cluster."},
 	{ShuttingDown, Warning, "The cluster is shutting down."},
 	{NoQuorum, Critical, "Guests are paused: the cluster has no quorum."},

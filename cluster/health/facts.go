@@ -48,6 +48,7 @@ type Own struct {
 
 	Formatted bool // it has seen its cluster formatted
 	Fetching  bool // it has lost raft's log
+	Outdated  bool // it waits until the cluster's level is raised
 	Replacing bool // it has yet to take over the drives of another node
 
 	Rescue    rescue.Pending

@@ -28,6 +28,10 @@ const (
 	needsMajority = "waiting for the other nodes of the cluster: a majority must be up"
 )
 
+// ForOldLevel names both ways out of LevelTooOld.
+const ForOldLevel = "install this release on all nodes and run `sheep cluster upgrade`, which cannot be undone; " +
+	"or go back: install the former release here, and restart the node"
+
 // findOutage makes the finding of a node that does not serve, and sets v.Stale.
 func (v *View) findOutage() {
 	o := v.withOpening(v.whyApart())
@@ -130,6 +134,9 @@ func (v *View) whyApart() outage {
 	case own.Fork != nil:
 		return outage{code: Forked, next: endFork(own.Fork), kind: KeepSide, text: "forked: this node keeps its data but is not serving, " +
 			"since it has changes that " + own.Fork.Other + " lacks, as after a restore from old images" + forkTimes(own.Fork)}
+	case own.Outdated:
+		return outage{code: LevelTooOld, next: ForOldLevel, text: fmt.Sprintf("this node is not serving, since the cluster is at level %d, "+
+			"and its program needs at least level %d; the data is unchanged", v.Map.Level(), state.OldestLevel)}
 	case own.Replacing:
 		return outage{code: Joining, text: "waiting to take over the drives of the node that this one replaces", next: own.toReplace()}
 	case v.Map.Formatted() && v.Map.ShutDown:

@@ -26,6 +26,7 @@ var conditions = []struct {
 	{Superseded, "superseded", ""},
 	{Rescuing, "rescuing", "waiting: "},
 	{Forked, "forked", ""},
+	{LevelTooOld, "level-too-old", "waiting: "},
 	{Joining, "joining", ""},
 	{ShuttingDown, "shutting-down", ""},
 	{NoQuorum, "no-majority", "waiting: "},

@@ -14,6 +14,9 @@ import (
 // Prepare fills in what the leader knows of leases as it writes a command (R6), and holds back what
 // has to wait. It refuses what state.Map.Admit refuses.
 func (l *Leader) Prepare(_ uint64, cmd *state.Command) error {
+	if err := holdWhileOutdated(l.cons.Map(), cmd); err != nil {
+		return err
+	}
 	if err := l.cons.Map().Admit(cmd); err != nil {
 		return err
 	}
@@ -59,6 +62,15 @@ func (l *Leader) Prepare(_ uint64, cmd *state.Command) error {
 		cmd.Force.Leased = l.keeper.Leased()
 	}
 	return nil
+}
+
+// holdWhileOutdated keeps the map of an outdated cluster as older programs left it, until its level
+// is raised. Their commands wait for a leader with an older program.
+func holdWhileOutdated(m *state.Map, cmd *state.Command) error {
+	if !m.Outdated() || cmd.Raise != nil || cmd.IsMarker() {
+		return nil
+	}
+	return fmt.Errorf("%w: %s", consensus.ErrNotNow, state.ErrOutdated.Error())
 }
 
 var errUnsure = fmt.Errorf("%w: the leader does not know yet which other nodes are alive", consensus.ErrNotNow)
@@ -107,6 +119,9 @@ func (l *Leader) prepareRegister(r *state.Register) error {
 // may have missed one that was changing from one node to another.
 func (l *Leader) prepareRaise(r *state.Raise) error {
 	m := l.cons.Map()
+	if m.Outdated() && len(l.keeper.Leased()) == 0 { // no node serves these clients, and some may be dead
+		return nil
+	}
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	for _, s := range m.Sessions {

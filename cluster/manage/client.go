@@ -154,7 +154,9 @@ func (c *Client) Condition(ctx context.Context) (Told, error) {
 }
 
 // Map fetches the newest agreed map. A node that cannot know it refuses.
-func (c *Client) Map(ctx context.Context) (*state.Map, error) { return c.getMap(ctx, "/v1/map") }
+func (c *Client) Map(ctx context.Context) (*state.Map, error) {
+	return served(c.getMap(ctx, "/v1/map"))
+}
 
 // MapAfter fetches the map once it is newer than index; after some seconds it returns the map as it
 // is.
@@ -163,14 +165,22 @@ func (c *Client) MapAfter(ctx context.Context, index uint64) (*state.Map, error)
 }
 
 // Family fetches the map with no other VDIs than those that a name means and their relations
-// (state.Map.Family). A node of the first release sends all.
+// (state.Map.Family).
 func (c *Client) Family(ctx context.Context, name string) (*state.Map, error) {
-	return c.getMap(ctx, "/v1/map?"+url.Values{"vdi": {name}}.Encode())
+	return served(c.getMap(ctx, "/v1/map?"+url.Values{"vdi": {name}}.Encode()))
 }
 
 // FamilyAfter is Family once the map is newer than index; after some seconds as it is.
 func (c *Client) FamilyAfter(ctx context.Context, name string, index uint64) (*state.Map, error) {
 	return c.getMap(ctx, "/v1/map?"+url.Values{"vdi": {name}, "after": {strconv.FormatUint(index, 10)}}.Encode())
+}
+
+// served refuses the newest map of an outdated cluster, which a node of an older release sends.
+func served(m *state.Map, err error) (*state.Map, error) {
+	if err == nil && m.Outdated() {
+		return nil, state.ErrOutdated
+	}
+	return m, err
 }
 
 func (c *Client) getMap(ctx context.Context, path string) (*state.Map, error) {
@@ -255,11 +265,6 @@ func (c *Client) Usage(ctx context.Context, all bool) (Usage, error) {
 // Format makes a cluster.
 func (c *Client) Format(ctx context.Context, r FormatRequest) error {
 	return c.Call(ctx, http.MethodPost, "/v1/format", r, nil)
-}
-
-// Upgrade raises the cluster's level to the newest that all its nodes and clients can do.
-func (c *Client) Upgrade(ctx context.Context) (Levels, error) {
-	return fetch[Levels](ctx, c, http.MethodPost, "/v1/upgrade", struct{}{})
 }
 
 // Shutdown stops all nodes.

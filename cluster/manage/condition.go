@@ -6,10 +6,11 @@ package manage
 type Condition string
 
 const (
-	Unformatted Condition = "unformatted" // there is no cluster yet
-	Superseded  Condition = "superseded"  // the cluster was rescued without this node
-	Rescuing    Condition = "rescuing"    // this node is a survivor in a rescue that is not finished
-	Forked      Condition = "forked"      // this node has changes that the other nodes' history lacks
+	Unformatted Condition = "unformatted"   // there is no cluster yet
+	Superseded  Condition = "superseded"    // the cluster was rescued without this node
+	Rescuing    Condition = "rescuing"      // this node is a survivor in a rescue that is not finished
+	Forked      Condition = "forked"        // this node has changes that the other nodes' history lacks
+	LevelTooOld Condition = "level-too-old" // this node serves once the cluster's level is raised
 	// this node was started, and has not heard from its cluster
 	Joining      Condition = "joining"
 	ShuttingDown Condition = "shutting-down" // all nodes stop
@@ -34,7 +35,7 @@ const (
 )
 
 // Conditions are all of them, the worst first.
-var Conditions = []Condition{Unformatted, Superseded, Rescuing, Forked, Joining, ShuttingDown, NoRoomToVote, NoMajority, CutOff, Electing, DisksLost, DataAway, Returning, TooFewCopies, Slow, Split, DiskMissing, SlowNode, Degraded, DriveSlow, Detour, Moving, Running}
+var Conditions = []Condition{Unformatted, Superseded, Rescuing, Forked, LevelTooOld, Joining, ShuttingDown, NoRoomToVote, NoMajority, CutOff, Electing, DisksLost, DataAway, Returning, TooFewCopies, Slow, Split, DiskMissing, SlowNode, Degraded, DriveSlow, Detour, Moving, Running}
 
 // State is the word for it that Status.State had in the first release.
 func (c Condition) State() string {

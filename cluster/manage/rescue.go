@@ -81,11 +81,11 @@ func (c *Client) RescueUndo(ctx context.Context) (rescue.Undo, error) {
 const awaitPause = 200 * time.Millisecond
 
 // AwaitRescue waits until the node is in service in a cluster that has replaced the identity from.
-// The node does not answer while it restarts.
+// It also returns if the node only waits for Upgrade. The node does not answer while it restarts.
 func (c *Client) AwaitRescue(ctx context.Context, from string) error {
 	for {
 		n, err := c.Node(ctx)
-		if err == nil && n.Self != nil && n.Self.Lease {
+		if err == nil && n.Self != nil && (n.Self.Lease || n.Self.Outdated) {
 			if n.Self.Rescue == nil || n.Self.Rescue.History == from {
 				return Refuse(state.ErrStale, "", "the cluster has a quorum again, so the rescue was cancelled")
 			}
@@ -114,7 +114,7 @@ func (c *Client) SettledRescuePreview(ctx context.Context) (p rescue.Preview, re
 		case silent:
 		case nodeErr != nil || n.Self == nil:
 			return p, false, err
-		case n.Self.Lease:
+		case n.Self.Lease, n.Self.Outdated:
 			if r := n.Self.Rescue; (waited || interrupted) && r != nil && time.Since(r.Last) < recently {
 				return p, true, nil
 			}

@@ -198,6 +198,8 @@ type Self struct {
 	Strain *health.Strain `json:"strain,omitempty"`
 	// it asks for no lease, because one of its drives does not answer
 	DriveHangs bool `json:"driveHangs,omitempty"`
+	// it does not serve until the cluster's level is raised
+	Outdated bool `json:"outdated,omitempty"`
 	// the drives that it is opening at its start, and how far it is, in words
 	Opening string `json:"opening,omitempty"`
 	// its drives that reads and primaries avoid

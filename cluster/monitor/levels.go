@@ -31,6 +31,9 @@ func LevelsOf(m *state.Map, nodes []manage.Node) manage.Levels {
 	}
 	for _, n := range nodes {
 		b := manage.Behind{Node: &n.ID, Addr: n.Addr()}
+		if n.Self == nil && m.Outdated() { // no node serves until the raise, so it does not wait for this one
+			continue
+		}
 		if n.Self == nil {
 			b.Level, b.Program = heard[state.Member{Node: n.ID, Inc: n.Incarnation}], "it does not respond: start it; if it is permanently lost, remove it, which gives up its copies"
 			count(b)

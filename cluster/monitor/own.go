@@ -108,7 +108,7 @@ func (s *Monitor) movedFrom() string {
 // factsOf joins what the node knows without asking others with the answers of nodes.
 func (s *Monitor) factsOf(m *state.Map, self *manage.Self, nodes []manage.Node) health.Facts {
 	own := &health.Own{UUID: s.node.UUID(), Cluster: s.node.Cluster(), Voters: s.node.Voters(), Lease: self.Lease, Secure: s.SecurityStep() >= state.PreferTLS,
-		Formatted: self.Formatted, Fetching: self.Metadata != nil && self.Metadata.Fetching != "", Replacing: s.cfg.Replacing(),
+		Formatted: self.Formatted, Outdated: self.Outdated, Fetching: self.Metadata != nil && self.Metadata.Fetching != "", Replacing: s.cfg.Replacing(),
 		Rescue: s.cfg.RescuePending(), Split: s.cfg.RescueSplit(), Fork: self.Fork, Clones: self.Clones, MovedFrom: s.movedFrom()}
 	for _, t := range s.JoinFaults() {
 		own.Join = append(own.Join, t.Addr)

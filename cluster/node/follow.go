@@ -30,7 +30,7 @@ func (s *service) follow() {
 // the engine keeps its last map, and has no lease.
 func (s *service) use(m *state.Map) {
 	self := s.Self()
-	if self.Node == state.NoNode {
+	if self.Node == state.NoNode || m.Outdated() {
 		return
 	}
 	if me := m.Node(self.Node); me == nil || me.Inc != self.Inc {

@@ -47,13 +47,15 @@ type joiner struct {
 	service *service
 	rescuer *rescuer
 	levels  *levels
-	gossip  Finder // set by Start
+	latest  func(context.Context) (uint64, error) // Node.Latest
+	gossip  Finder                                // set by Start
 
 	wake        chan struct{} // has live look at what has changed
 	joinMu      sync.Mutex    // held while the node's cluster is decided
 	formatMu    sync.Mutex
 	formatting  atomic.Bool
 	preparing   atomic.Bool              // wire.Who.Preparing
+	hadLatest   atomic.Bool              // see awaitLatest
 	registering *registration            // without an outcome yet; live's own
 	mapCurrent  time.Time                // since when a replacement has a current map; live's own
 	refused     atomic.Pointer[string]   // says which node of another cluster was met
@@ -66,7 +68,7 @@ type joiner struct {
 
 func newJoiner(n *Node) *joiner {
 	return &joiner{membership: n.membership, cfg: &n.cfg, life: n.life, log: n.log, peers: n.port.peers, stores: n.stores, service: n.service,
-		sayFarewell: n.sayFarewell, rescuer: n.rescuer, levels: &n.levels, wake: make(chan struct{}, 1)}
+		sayFarewell: n.sayFarewell, rescuer: n.rescuer, levels: &n.levels, latest: n.Latest, wake: make(chan struct{}, 1)}
 }
 
 // poke has live look at what has changed.
@@ -186,6 +188,9 @@ func (j *joiner) format(ctx context.Context, f state.Format, authority *trust.Au
 	if id := j.dir.get(); id.member() {
 		return &state.Error{Code: state.Formatted, Text: "this node holds data of a cluster and is waiting for its other nodes"}
 	}
+	if _, err := j.firstLevel(); err != nil { // before anything is changed
+		return err
+	}
 	j.formatting.Store(true)
 	defer j.formatting.Store(false)
 	if f.Secure, err = j.founding(authority); err != nil {
@@ -207,9 +212,9 @@ func (j *joiner) format(ctx context.Context, f state.Format, authority *trust.Au
 	if err := j.gather(ctx); err != nil {
 		return err
 	}
-	f.Cluster, f.Level, f.Force = j.Cluster(), j.firstLevel(), false
-	if f.Code != nil && f.Level < 3 { // older nodes could not read the command
-		return &state.Error{Code: state.Invalid, Text: "erasure codes and compression need this release on all nodes"}
+	f.Cluster, f.Force = j.Cluster(), false
+	if f.Level, err = j.firstLevel(); err != nil {
+		return err
 	}
 	res, err := j.Propose(ctx, &state.Command{Time: time.Now(), Format: &f})
 	if err == nil && f.Secure != nil {
@@ -340,17 +345,4 @@ func (j *joiner) who(ctx context.Context, addr string) (w wire.Who) {
 		return wire.Who{}
 	}
 	return w
-}
-
-// firstLevel is the level of a new cluster: the newest that all nodes can do. Level 1 is 0, as in a
-// command.
-func (j *joiner) firstLevel() int {
-	level := state.NewestLevel
-	for _, m := range j.gossip.Met() {
-		level = min(level, m.Level)
-	}
-	if level <= 1 {
-		return 0
-	}
-	return level
 }

@@ -81,6 +81,9 @@ func (j *joiner) liveOnce(refusedSince *time.Time) error {
 		if uuid, _ := j.cons.Leader(); uuid == "" || j.cons.Fetching() {
 			return nil
 		}
+		if served, err := j.levelServed(); !served {
+			return err
+		}
 		if replacing {
 			return j.replaceOld()
 		}
@@ -93,6 +96,8 @@ func (j *joiner) liveOnce(refusedSince *time.Time) error {
 	me, farewell := m.Node(self.Node), j.farewell.Load()
 	switch {
 	case me == nil || m.Index == 0:
+	case m.Outdated(): // an older program has formatted the cluster
+		return state.ErrOutdated
 	case me.Removed:
 		return fmt.Errorf("this node (%d) was removed from the cluster: %s", me.ID, state.AfterRemoval)
 	case me.Inc != self.Inc && !j.knows(me.Inc):
@@ -110,9 +115,7 @@ func (j *joiner) liveOnce(refusedSince *time.Time) error {
 		return j.register()
 	}
 	j.noteLevel(m)
-	for _, st := range j.stores.all() {
-		st.SetLevel(j.dir.get().Format) // not the map's level: older programs must be locked out first
-	}
+	j.tellStoresLevel()
 	return j.noteFormatted(m)
 }
 
@@ -194,10 +197,9 @@ func (j *joiner) newRegistration() (*registration, error) {
 	if known.Formatted {
 		r.Cluster = known.Cluster
 	}
-	if id := j.dir.get(); id.Format >= 2 {
-		r.Kept = id.kept()
+	if id := j.dir.get(); id.Format >= state.OldestLevel { // an unformatted cluster lacks these fields
+		r.Kept, r.Diverged = id.kept(), j.rescuer.file.Load().Diverged
 	}
-	r.Diverged = (known.Format >= 4 || j.Map().AtLevel(4)) && j.rescuer.file.Load().Diverged
 	return &registration{id: consensus.NewID(), cmd: r}, nil
 }
 

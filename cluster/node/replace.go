@@ -31,8 +31,6 @@ import (
 // Step 5 is an ordinary start with a missing drive (missing.go).
 
 const (
-	// replaceLevel is the cluster level that a replacement needs.
-	replaceLevel = 3
 	// replacedPrefix begins the names of the files in epoch/ that are left of a replaced identity.
 	replacedPrefix = "replaced-"
 	// oldEndsWait is how long the old node may stay in service: many times the length of a lease.
@@ -215,9 +213,6 @@ func (j *joiner) replaceOld() error {
 		j.mapCurrent = time.Now()
 	}
 	m := j.Map()
-	if !m.AtLevel(replaceLevel) {
-		return fmt.Errorf("--replace needs cluster level %d, and the cluster is at %d: %s", replaceLevel, m.Level(), health.ForNoReplace)
-	}
 	drives := drivesIn(j.stores.cfg, j.stores.named)
 	old, err := ownerOf(m, drives, j.UUID())
 	switch {

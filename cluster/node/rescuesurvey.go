@@ -171,7 +171,7 @@ func (r *rescuer) collectIf(ctx context.Context, peers []rescue.Peer, after uint
 		wg.Go(func() {
 			switch who, ok := r.who(ctx, p); {
 			case !ok || !wanted(who.Cluster):
-			case who.Level < state.RescueLevel:
+			case who.Level < state.OldestLevel:
 				errs[i] = rescue.Refuse(state.Wrong, "node %s runs an older release: install this one there first", p.Addr)
 			default:
 				answers[i], errs[i] = r.ask(ctx, p, rescueRequest{Op: opReport, After: after})

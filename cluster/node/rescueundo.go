@@ -4,7 +4,6 @@ import (
 	"context"
 	"slices"
 
-	"github.com/sheepdog-go/sheepdog/cluster/health"
 	"github.com/sheepdog-go/sheepdog/cluster/rescue"
 	"github.com/sheepdog-go/sheepdog/cluster/state"
 	"github.com/sheepdog-go/sheepdog/objstore"
@@ -15,10 +14,6 @@ import (
 // identity, fetches raft's log from the old cluster, and rewinds its drives. Nothing that carries a
 // term or an index of the rescued cluster may stay: it would count as newer than anything that the
 // old cluster does (N7).
-
-// undoLevel is the lowest level of an old cluster that a node can return to. The node's directory
-// stays at the level of the rescue, and registers with fields that level 1 does not have.
-const undoLevel = 2
 
 // rewind is what is left to do after a node has returned to the old cluster.
 type rewind struct {
@@ -100,8 +95,8 @@ func (r *rescuer) findOldCluster(ctx context.Context) (*rescue.Report, *state.Re
 	case !old.Member:
 		return nil, nil, rescue.Refuse(state.Wrong, "node %s is not a member of the old cluster: it was removed there, or joined only the rescued one. "+
 			"Stop it; %s", r.n.addr, state.AfterRemoval)
-	case old.Level < undoLevel, old.Level < 4 && r.dir.get().Format >= 4: // it would send fields of level 4
-		return nil, nil, rescue.Refuse(state.Wrong, "the old cluster is at level %d, to which node %s cannot return. %s", old.Level, r.n.addr, health.ForNoReturn)
+	case old.Level < state.OldestLevel:
+		return nil, nil, rescue.Refuse(state.Wrong, "the old cluster is at level %d: upgrade its nodes, and run `sheep cluster upgrade` there first", old.Level)
 	default:
 		return old, r.rescuedFrom(old), nil
 	}

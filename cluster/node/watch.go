@@ -42,6 +42,10 @@ func (k *control) startWatch(c *wire.Conn, f *wire.Frame, b *wire.Batch, watch f
 		reply(c, f.Header, wire.StatusInvalid, fmt.Appendf(nil, "node %s belongs to cluster %q, not to %q", k.n.addr, m.Cluster, theirs.Cluster), b)
 		return
 	}
+	if k.n.Outdated() {
+		reply(c, f.Header, wire.StatusBusy, []byte(state.ErrOutdated.Error()), b)
+		return
+	}
 	err = k.n.service.outdated()
 	if err == nil && theirs.Cluster == m.Cluster && !k.n.Leased() && !m.History().Contains(theirs.History) {
 		// It may be forked. Only a node in service may make a client give up its history.

@@ -15,7 +15,14 @@ import (
 // and taken back, one by one. docs/develop/levels.md lists what each level brought.
 const NewestLevel = 12
 
+// OldestLevel is the lowest level at which this program serves. Apply knows the rules of all
+// levels, so that stored logs replay as they did.
+const OldestLevel = 11
+
 var (
+	// ErrOutdated refuses the use of a cluster whose map is Outdated.
+	ErrOutdated error = refuse(Wrong, "the cluster's level is too old for this release: "+
+		"once all nodes run release 0.11 or later, `sheep cluster upgrade` raises it")
 	// ErrNewer says that a command or a map is of a level that this program cannot do.
 	ErrNewer = errors.New("install a newer release")
 	// ErrMissed says that a map lacks commands that other nodes have applied.
@@ -29,6 +36,9 @@ func (m *Map) Level() int { return max(m.Raised, 1) }
 // used.
 func (m *Map) AtLevel(level int) bool { return m.Level() >= level }
 
+// Outdated reports that the level has to be raised before this program can serve or use the cluster.
+func (m *Map) Outdated() bool { return m.Formatted() && m.Level() < OldestLevel }
+
 // CheckProgram refuses a program that cannot do the cluster's level. Its level is what it said of
 // itself: 0, from one that says nothing, is level 1.
 func (m *Map) CheckProgram(of string, level int) error {
@@ -36,6 +46,12 @@ func (m *Map) CheckProgram(of string, level int) error {
 		return nil
 	}
 	return refuse(Wrong, "the cluster is at level %d, the program of %s can do %d: install the release that the other nodes run", m.Level(), of, level)
+}
+
+// IsMarker reports that a command has no order. It only takes a place in raft's log.
+func (c *Command) IsMarker() bool {
+	_, _, count := c.lookup()
+	return count == 0
 }
 
 // Raise raises the cluster's level for good. Members are the nodes that are known to be able to do

@@ -245,16 +245,25 @@ func (s *shell) clusterFormat(c *cli.Context) error {
 }
 
 func (s *shell) clusterUpgradeCommand() *command {
-	return &command{Command: cli.Command{Name: "upgrade", Usage: "enable the features of a new release, once all nodes and clients run it", Flags: withAsk(),
+	return &command{Command: cli.Command{Name: "upgrade", Usage: "enable the features of a new release, once all nodes and clients run it", Flags: withAsk(forceFlag),
 		Action: s.clusterUpgrade},
 		Topic: "Maintenance", Examples: []string{"sheep cluster upgrade"}}
 }
 
 func (s *shell) clusterUpgrade(c *cli.Context) error {
-	return show(s, c, "Failed to upgrade the cluster", (*manage.Client).Upgrade, func(l manage.Levels) error {
-		s.printf("Cluster level: %d\n", l.Now)
-		return nil
+	var l manage.Levels
+	err := s.manage(c, "Failed to upgrade the cluster", func(ctx context.Context, m *manage.Client) (err error) {
+		l, err = m.Upgrade(ctx)
+		return err
 	})
+	switch {
+	case err != nil:
+		return err
+	case style(c) == output.JSON:
+		return output.Value(s.out, l)
+	}
+	s.printf("Cluster level: %d\n", l.Now)
+	return nil
 }
 
 func (s *shell) clusterCheckCommand() *command {

@@ -104,8 +104,8 @@ func rescueNotes(p *rescue.Preview) (notes []string) {
 	if len(p.Users) > 0 && !p.Complete {
 		add("Tokens and rights that were revoked after that time work again. Check the users: %s.", strings.Join(p.Users, ", "))
 	}
-	if p.Level < state.RescueLevel {
-		add("The cluster will be raised from level %d to %d: every node and every sheep-nbd needs this release.", p.Level, state.RescueLevel)
+	if p.Level < state.OldestLevel {
+		add("The cluster is at level %d: after the rescue, it serves once you have run `sheep cluster upgrade`.", p.Level)
 	}
 	return notes
 }
@@ -160,11 +160,14 @@ func (s *shell) rescueRaw(p *rescue.Preview) {
 }
 
 func (s *shell) rescueNextSteps(p *rescue.Preview) {
-	if len(p.Lost)+p.Groups.ReadOnly+p.Groups.Older+p.Groups.Missing == 0 {
+	if len(p.Lost)+p.Groups.ReadOnly+p.Groups.Older+p.Groups.Missing == 0 && p.Level >= state.OldestLevel {
 		s.printf("The cluster is rescued. `sheep status` shows its state.\n")
 		return
 	}
 	s.printf("The cluster is rescued. Next steps:\n")
+	if p.Level < state.OldestLevel {
+		s.printf("- Run `sheep cluster upgrade`. Until then the cluster does not serve.\n")
+	}
 	if len(p.Lost) > 0 {
 		s.printf("- Bring back the lost nodes if you can, and keep their drives. `sheep status` on such a node names its next step.\n")
 	}

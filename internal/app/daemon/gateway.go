@@ -211,6 +211,9 @@ func (g *gateway) admits(ctx context.Context, name string) error {
 
 // formatted waits until there is something to serve, if there will be.
 func (g *gateway) formatted(ctx context.Context, name string) (*served, error) {
+	if g.node.Outdated() {
+		return nil, fmt.Errorf("open %s: %w", name, state.ErrOutdated)
+	}
 	if g.node.Cluster() != "" || g.node.Member() {
 		wait, cancel := context.WithTimeout(ctx, openWaitMax)
 		defer cancel()

@@ -67,7 +67,7 @@ func (l *localNode) Self() admin.Self {
 	s.Name, s.Voters = node.Name(), len(node.Voters())
 	s.Hostname, _ = os.Hostname()
 	s.LeasesLost, s.DriveHangs = node.LeasesLost(), node.DriveHangs()
-	s.FixedVNodes, s.Opening = node.FixedVNodes(), node.Opening()
+	s.FixedVNodes, s.Opening, s.Outdated = node.FixedVNodes(), node.Opening(), node.Outdated()
 	for _, i := range node.Disks() {
 		s.Disks = append(s.Disks, l.diskOf(i))
 		if i.Store != nil {

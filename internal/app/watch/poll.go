@@ -88,7 +88,7 @@ func lastAssessment(ctx context.Context, c *manage.Client) (st manage.Status, ok
 
 // rank is 2 for a node that serves, 1 for another node that answers, and else 0.
 func (a answer) rank() int {
-	apart := []manage.Condition{manage.Unformatted, manage.Superseded, manage.Rescuing, manage.Forked, manage.Joining, manage.ShuttingDown,
+	apart := []manage.Condition{manage.Unformatted, manage.Superseded, manage.Rescuing, manage.Forked, manage.LevelTooOld, manage.Joining, manage.ShuttingDown,
 		manage.NoRoomToVote, manage.NoMajority, manage.CutOff, manage.Electing}
 	switch {
 	case a.client == nil || a.err != nil:
