@@ -182,9 +182,12 @@ func (d *description) command(c *state.Command, kind state.CommandKind) {
 
 func (d *description) rollbacks(list ...state.Rollback) {
 	for _, r := range list {
-		if r.Undo {
+		switch {
+		case r.Undo:
 			d.vdi(r.Name, "returned to its state before the rollback")
-		} else {
+		case r.InPlace != nil:
+			d.vdi(r.Name, "was restored in place")
+		default:
 			d.vdi(r.Name, "was rolled back to %s:%s", r.Name, r.Snap)
 		}
 	}

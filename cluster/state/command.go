@@ -269,6 +269,8 @@ type Rollback struct {
 	Purge bool `json:",omitempty" level:"3"`
 	// Undo, in place of Snap, returns to what the last rollback replaced.
 	Undo bool `json:",omitempty" level:"3"`
+	// InPlace, in place of Snap, continues with the VDI's staging VDI (inplace.go).
+	InPlace *InPlace `json:",omitempty" level:"12"`
 }
 
 type ResizeVDI struct {

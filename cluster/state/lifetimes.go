@@ -45,7 +45,7 @@ func (v *VDI) inherit(old *VDI, parts part) {
 		v.Settings, v.Attributes = old.Settings, old.Attributes
 	}
 	if parts&partHistory != 0 {
-		v.LastSnap, v.LastBackup = old.LastSnap, old.LastBackup
+		v.LastSnap, v.LastBackup, v.Former = old.LastSnap, old.LastBackup, old.Former
 	}
 	if parts&partMirror != 0 {
 		v.MirrorID = old.MirrorID

@@ -23,7 +23,7 @@ var lifetimes = []struct {
 		Unwritten Shortened Prepared Reconnect`},
 	{"sharing", partSharing, "Shared"},
 	{"settings", partSettings, "Settings Attributes"},
-	{"history", partHistory, "LastSnap LastBackup"},
+	{"history", partHistory, "LastSnap LastBackup Former"},
 	{"mirror", partMirror, "MirrorID"},
 	{"terms", partTerms, "OwnRule Ceilings"},
 	{"export", partExport, "ExportUUID Grants Physical4K"},
@@ -109,6 +109,9 @@ func (s diskSite) furnished() *VDI {
 
 // furnish gives a value to each field of the disk that the cluster's level has.
 func (s diskSite) furnish() *VDI {
+	if s.m.AtLevel(12) {
+		s.restoreInPlace()
+	}
 	s.snapshot(theDisk, "second")
 	s.must(Command{BackedUp: &BackedUp{Snapshots: []VidGen{layerOf(s.m.VDI(s.disk().Parent))}}})
 	s.must(set(theDisk, "iops=500", "mirror=shop"))
@@ -123,6 +126,11 @@ func (s diskSite) furnish() *VDI {
 	}
 	s.must(Command{SetShared: &SetShared{Name: theDisk, Shared: true}})
 	return s.disk()
+}
+
+func (s diskSite) restoreInPlace() {
+	s.must(Command{CloneVDI: &CloneVDI{Name: theDisk, Snap: "first", New: RestoringName(InPlaceName(theDisk))}})
+	s.must(Command{Rollback: new(inPlace(s.m, theDisk))})
 }
 
 // grantAndLose exports the disk to a host, which is revoked while it may still have its device.
@@ -182,6 +190,12 @@ var transitions = []struct {
 		s.must(Command{RestoreVDI: &RestoreVDI{Name: theDisk, Origin: "c/1", Staged: staged,
 			Gen: before.Gen, SessGen: before.SessGen, NextSess: s.m.NextSess}})
 		return before, s.disk()
+	}},
+	{name: "restore in place", level: 12, kept: wholeDisk, run: func(_ *testing.T, s diskSite) (_, _ *VDI) {
+		before := *s.furnished()
+		s.restoreInPlace()
+		before.Former = append([]uint64{before.Disk}, before.Former...)
+		return &before, s.disk()
 	}},
 	{name: "the disk after a snapshot", kept: wholeDisk, snapshots: 1, run: func(_ *testing.T, s diskSite) (_, _ *VDI) {
 		before := s.furnished()

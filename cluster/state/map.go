@@ -357,6 +357,9 @@ type VDI struct {
 	Agreed *Agreement `json:"agreed,omitempty" level:"6"`
 	// LastBackup is the time of the newest snapshot of a working VDI that was backed up (BackedUp).
 	LastBackup time.Time `json:"lastBackup,omitzero" level:"3"`
+	// Former are the identities that restores in place have ended, newest first. Its backups may
+	// have one that none of its snapshots has.
+	Former []uint64 `json:"former,omitempty" level:"12"`
 	// MirrorID is what both sites know a working VDI of a mirror set by, whatever its name is.
 	MirrorID string `json:"mirrorID,omitempty" level:"3"`
 	// Mirror is the set in whose round a snapshot was taken. Common says that both sites have it.

@@ -152,6 +152,9 @@ func (e *edit) rollback(c *Rollback) *Error { return e.rollbackAs(c, e.index) }
 
 // rollbackAs is rollback with the map index that names the new disk and the item of the trash.
 func (e *edit) rollbackAs(c *Rollback, id uint64) *Error {
+	if c.InPlace != nil {
+		return e.restoreInPlace(c, id)
+	}
 	if c.Undo {
 		return e.undoRollback(c, id)
 	}
