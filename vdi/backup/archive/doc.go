@@ -16,7 +16,8 @@
 // Backups belong to a VDI, not to a name. The newest backup records the VDI's backup.Identity. A
 // rollback changes that, but the VDI's snapshots keep the earlier ones, and they follow it through
 // a rename and never pass to a namesake. So a VDI owns the backups whose identity it or one of its
-// snapshots has. When in doubt a run starts a new series, which deletes nothing.
+// snapshots has. A restore in place needs no snapshot, so the VDI itself records the identity that
+// it had before. When in doubt a run starts a new series, which deletes nothing.
 //
 // # A directory
 //

@@ -29,14 +29,8 @@ func Restore(ctx context.Context, a Source, to *backup.Target, disk string, at t
 		h, err = restoreLinks(ctx, a, to, links, name)
 		return err
 	})
-	if damage(err) { // it is recorded now, so the choice names an older backup
-		_, _, again := Choose(a, disk, at, here)
-		if lost, ok := errors.AsType[*LostError](again); ok {
-			return h, &LostError{err, lost.Older}
-		}
-	}
 	if err != nil {
-		return h, err
+		return h, nameOlder(err, a, disk, at, here)
 	}
 	if to.Warn != nil {
 		for _, broken := range chosen.Folder.Broken() {
@@ -46,6 +40,19 @@ func Restore(ctx context.Context, a Source, to *backup.Target, disk string, at t
 	}
 	recordRestored(ctx, to, h, name)
 	return h, nil
+}
+
+// nameOlder turns an error about damage into a LostError, if an older backup can be restored. The
+// damage is recorded by now, so the choice is made again.
+func nameOlder(err error, a Source, disk string, at time.Time, here string) error {
+	if !damage(err) {
+		return err
+	}
+	_, _, again := Choose(a, disk, at, here)
+	if lost, ok := errors.AsType[*LostError](again); ok {
+		return &LostError{err, lost.Older}
+	}
+	return err
 }
 
 // chooseLinks returns the backup that Choose selects, after its parents. It fails if a person has
@@ -158,19 +165,27 @@ type LostError struct {
 func (e *LostError) Error() string { return "the newest backup cannot be restored: " + e.Err.Error() }
 func (e *LostError) Unwrap() error { return e.Err }
 
-// restoreLinks gives the target one stream that holds a point and its parents.
-func restoreLinks(ctx context.Context, a Source, to *backup.Target, links []Link, name string) (*backup.Head, error) {
+// restoreLinks makes a VDI of a point and its parents.
+func restoreLinks(ctx context.Context, a Source, to *backup.Target, links []Link, name string) (h *backup.Head, err error) {
+	err = readLinks(ctx, a, links, func(r *backup.Reader) (err error) {
+		h, err = to.RestoreFrom(ctx, name, r)
+		return err
+	})
+	return h, err
+}
+
+// readLinks gives read one stream that holds a point and its parents.
+func readLinks(ctx context.Context, a Source, links []Link, read func(*backup.Reader) error) error {
 	var in inputs
 	defer in.close()
 	for _, l := range links {
 		if err := in.add(ctx, a, l); err != nil {
-			return nil, err
+			return err
 		}
 	}
 	r, err := backup.Join(in.readers)
 	if err != nil {
-		return nil, err
+		return err
 	}
-	h, err := to.RestoreFrom(ctx, name, r)
-	return h, in.blame(err)
+	return in.blame(read(r))
 }

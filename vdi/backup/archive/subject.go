@@ -53,6 +53,19 @@ func (v *Subject) identities() []string {
 			list = append(list, id)
 		}
 	}
+	for _, id := range formerIdentities(v.m, v.work) {
+		if !slices.Contains(list, id) {
+			list = append(list, id)
+		}
+	}
+	return list
+}
+
+// formerIdentities are those that a working VDI had before restores in place.
+func formerIdentities(m *state.Map, work *state.VDI) (list []string) {
+	for _, disk := range work.Former {
+		list = append(list, backup.Identity(m, &state.VDI{Disk: disk}))
+	}
 	return list
 }
 
@@ -101,7 +114,10 @@ func lives(m *state.Map, h *backup.Head) bool {
 		if v.State == state.Deleted || m.Outlived(v) {
 			return false
 		}
-		return backup.Identity(m, v) == h.VDI || v.Origin == "" && v.Frozen.Equal(h.Taken) && m.OriginOf(v) == h.Origin
+		if backup.Identity(m, v) == h.VDI || slices.Contains(formerIdentities(m, v), h.VDI) {
+			return true
+		}
+		return v.Origin == "" && v.Frozen.Equal(h.Taken) && m.OriginOf(v) == h.Origin
 	})
 }
 
