@@ -149,7 +149,7 @@ func (r *restoreReport) conclusion(others bool) string {
 	switch {
 	case r.present > 0:
 		text := fmt.Sprintf("%d of %d VDIs existed already, and keep the data that they have. "+
-			"To get one from its backup, rename it and repeat this command", r.present, len(r.plan.Items))
+			"`sheep backup restore --in-place` takes one back to its backup", r.present, len(r.plan.Items))
 		if others {
 			text += ". Earlier restores remain incomplete"
 		}

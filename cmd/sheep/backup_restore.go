@@ -25,18 +25,19 @@ var restoredClassFlag = &cli.StringFlag{Name: classFlag.Name, DefaultText: "that
 func (s *shell) backupRestoreCommand() *command {
 	return &command{Command: cli.Command{Name: "restore", Usage: "restore one VDI, or all, from backups", Action: s.backupRestore,
 		Description: "Restores the VDI NAME under the name NEW, or under its own. With --all, restores every VDI that existed at the time, " +
-			"or those that match the names and patterns after the target. Repeat the command to continue after an interruption.", Flags: withAsk(withArchive(
+			"or those that match the names and patterns after the target. Repeat the command to continue after an interruption. " +
+			"With --in-place, takes the VDIs that are named after the target back to their backups, as a rollback would.", Flags: withAsk(withArchive(
 			&cli.StringFlag{Name: "at", DefaultText: "the newest", Usage: "use the last backup up to `TIME`: '2026-12-20 18:00', '2 hours ago', 2026-12-20, or as `sheep backup list` shows it"},
-			copiesFlag, compressFlag, restoredClassFlag, tryDamagedFlag, bandwidthFlag, nowFlag,
-			&cli.BoolFlag{Name: "force", Aliases: []string{"f"}, Usage: "restore under the name NEW even if that has backups of its own"},
+			inPlaceFlag, copiesFlag, compressFlag, restoredClassFlag, tryDamagedFlag, bandwidthFlag, nowFlag,
+			&cli.BoolFlag{Name: "force", Aliases: []string{"f"}, Usage: "restore under the name NEW even if that has backups of its own; with --in-place: do not ask for confirmation"},
 			&cli.BoolFlag{Name: "all", Usage: "restore all VDIs under their own names; clones share their parent's blocks again"},
 			&cli.BoolFlag{Name: "settings", Usage: "with --all: also restore the cluster's settings, users and grants"},
 			&cli.StringFlag{Name: "cluster", Usage: "with --all: use the backups of the cluster whose ID begins with `ID`, if there are several"},
 			&cli.IntFlag{Name: "jobs", Value: archive.DefaultJobs, Usage: "with --all: restore `N` VDIs at a time"},
 			&cli.BoolFlag{Name: "dry-run", Usage: "with --all: list the backups that would be restored"})...)},
 		Args: []argument{archiveArg, optional(archivedArg), optional(newArg)}, OwnCount: true,
-		Examples: []string{"sheep backup restore /mnt/backup db db-old --at 2026-12-20", "sheep backup restore /mnt/backup --all --settings",
-			"sheep backup restore /mnt/backup --all 'shop-*'"}}
+		Examples: []string{"sheep backup restore /mnt/backup db db-old --at 2026-12-20", "sheep backup restore /mnt/backup db db-log --in-place",
+			"sheep backup restore /mnt/backup --all --settings", "sheep backup restore /mnt/backup --all 'shop-*'"}}
 }
 
 func (s *shell) backupRestore(c *cli.Context) error {
@@ -46,6 +47,9 @@ func (s *shell) backupRestore(c *cli.Context) error {
 	}
 	if err := limitBandwidth(c); err != nil {
 		return err
+	}
+	if c.Bool(inPlaceFlag.Name) {
+		return s.backupRestoreInPlace(c, at)
 	}
 	if c.Bool("now") && strings.HasPrefix(c.Args().First(), clusterScheme) {
 		return usagef("%s: --now requires a directory or an s3:// target; the copies in another cluster can be used there", c.Command.HelpName)
@@ -72,11 +76,14 @@ func (s *shell) backupRestore(c *cli.Context) error {
 		return err
 	}
 	var h *backup.Head
+	var replaceable bool
 	omitted := &omissions{s: s}
 	err = s.withRestore(c, omitted, func(ctx context.Context, from archive.Source, to *backup.Target) (err error) {
 		if err := s.checkNewName(c, from, to.Client.Map(), name, fresh); err != nil {
 			return err
 		}
+		m := to.Client.Map()
+		replaceable = fresh == name && m.AtLevel(12) && m.Working(name) != nil && len(m.FillsOf(name)) == 0
 		defer func() {
 			if err == nil && h.Disk == fresh {
 				s.adoptTarget(ctx, to, dir)
@@ -100,6 +107,9 @@ func (s *shell) backupRestore(c *cli.Context) error {
 	})
 	if errors.Is(err, backup.ErrThere) {
 		err = &coded{exitExists, fmt.Sprintf("there is a VDI %s already: give it another name", fresh)}
+	}
+	if replaceable && exitCode(err) == exitExists {
+		err = fmt.Errorf("%w, or replace its contents with --in-place", err)
 	}
 	if err != nil {
 		return fmt.Errorf("Failed to restore %s from %s: %w", name, dir, accessOf(c).Direct(withOlder(err)))

@@ -9,6 +9,7 @@ sheep cluster set scrub-speed 20M
 sheep backup run /mnt/backup/sheep
 sleep 1 && write vm 2M && sheep backup run /mnt/backup/sheep
 instead 'sheep backup restore /mnt/backup/sheep vm vm-restored' 'sheep backup restore /mnt/backup/sheep vm vm-restored'
+instead 'sheep backup restore /mnt/backup/sheep db db-log --in-place' '$page_command -f'
 before 'sheep backup restore /mnt/backup/sheep --all --dry-run' 'export SHEEP_ADDRESS=10.1.0.1'
 
 attacked() {
