@@ -14,6 +14,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/sheepdog-go/sheepdog/cluster/manage"
 	"github.com/sheepdog-go/sheepdog/cluster/state"
 	"github.com/sheepdog-go/sheepdog/internal/connlimit"
 )
@@ -39,6 +40,9 @@ func (s *Server) answer(w http.ResponseWriter, r *http.Request, h func(http.Resp
 			panic(http.ErrAbortHandler) // so that what was sent does not look whole
 		}
 		return
+	}
+	if vdi, ok := v.(manage.VDI); ok && vdi.ETag != "" {
+		w.Header().Set("ETag", `"`+vdi.ETag+`"`)
 	}
 	writeJSON(w, r, status, v)
 }

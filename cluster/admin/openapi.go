@@ -12,6 +12,7 @@ import (
 	"github.com/swaggest/openapi-go"
 	"github.com/swaggest/openapi-go/openapi3"
 
+	"github.com/sheepdog-go/sheepdog/cluster/manage"
 	"github.com/sheepdog-go/sheepdog/cluster/state"
 )
 
@@ -47,12 +48,22 @@ func (rt *route) describe(r *openapi3.Reflector) error {
 	if rt.in != nil {
 		op.AddReqStructure(rt.in, openapi.WithContentType("application/json"))
 	}
+	if _, ok := rt.out.(manage.VDI); ok {
+		op.AddRespStructure(new(struct {
+			ETag string `header:"ETag" description:"the field etag, in quotes"`
+		}), openapi.WithHTTPStatus(http.StatusOK))
+	}
 	op.AddRespStructure(rt.out, openapi.WithHTTPStatus(http.StatusOK), openapi.WithContentType(cmp.Or(rt.media, "application/json")))
 	op.AddRespStructure(Error{}, func(u *openapi.ContentUnit) { u.IsDefault, u.Description = true, "The request failed" })
+	if rt.conditional {
+		op.AddRespStructure(Error{}, func(u *openapi.ContentUnit) {
+			u.HTTPStatus, u.Description = http.StatusPreconditionFailed, "If-Match does not hold, and nothing was changed; the code is changed"
+		})
+	}
 	return r.AddOperation(op)
 }
 
-// parameters are the wildcards of the path and the route's query.
+// parameters are the wildcards of the path, the route's query and its precondition.
 func (rt *route) parameters(path string) (list []openapi3.ParameterOrRef) {
 	text := &openapi3.SchemaOrRef{Schema: new(openapi3.Schema).WithType(openapi3.SchemaTypeString)}
 	for part := range strings.SplitSeq(path, "/") {
@@ -62,6 +73,9 @@ func (rt *route) parameters(path string) (list []openapi3.ParameterOrRef) {
 	}
 	for _, p := range rt.query {
 		list = append(list, openapi3.Parameter{Name: p.name, In: openapi3.ParameterInQuery, Description: &p.help, Schema: text}.ToParameterOrRef())
+	}
+	if rt.conditional {
+		list = append(list, openapi3.Parameter{Name: "If-Match", In: openapi3.ParameterInHeader, Description: new(ifMatchHelp), Schema: text}.ToParameterOrRef())
 	}
 	return list
 }

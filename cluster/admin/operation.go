@@ -8,6 +8,7 @@ import (
 	"reflect"
 	"slices"
 	"strconv"
+	"strings"
 	"time"
 
 	"github.com/sheepdog-go/sheepdog/cluster/access"
@@ -39,6 +40,7 @@ func operation[In, Out any](s *Server, pattern, id string, need access.Need, sum
 	run func(*manage.Manager, context.Context, In) (Out, error), options ...option) route {
 	rt := route{pattern: pattern, id: id, need: need, summary: summary, out: *new(Out), strict: !slices.Contains(options, lenient),
 		tenants: slices.Contains(options, forTenants)}
+	rt.conditional = !strings.HasPrefix(pattern, "GET ") && manage.SubjectsOf(*new(In)) != nil
 	needsBody := false
 	for f := range reflect.TypeFor[In]().Fields() {
 		if name := f.Tag.Get("query"); name != "" {
@@ -83,6 +85,12 @@ func operation[In, Out any](s *Server, pattern, id string, need access.Need, sum
 				return manage.Refuse(manage.ErrUnconfirmed, n.Reason, "%s", n.Text)
 			}
 			m.Observer.Doubt = m.Observer.Confirm
+		}
+		if rt.conditional {
+			var err error
+			if m, err = conditional(r, m, manage.SubjectsOf(in)); err != nil {
+				return nil, err
+			}
 		}
 		if flags.Progress {
 			return stream(w, &m.Observer, func() (any, error) { return run(m, r.Context(), in) })

@@ -32,6 +32,9 @@ type route struct {
 	// caller's view of the map, or reduce its answer.
 	tenants bool
 
+	// conditional routes honour If-Match. Other changes refuse it.
+	conditional bool
+
 	// One of these two serves it. What answer returns is sent as JSON.
 	answer func(http.ResponseWriter, *http.Request) (any, error)
 	serve  http.HandlerFunc
@@ -140,6 +143,9 @@ func (s *Server) mux() *http.ServeMux {
 			err := s.admitBrowser(r)
 			if err == nil && rt.strict {
 				err = rt.checkQuery(r)
+			}
+			if err == nil {
+				err = rt.checkIfMatch(r)
 			}
 			if err != nil {
 				e, status := encodeError(err)

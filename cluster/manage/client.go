@@ -43,6 +43,8 @@ type Client struct {
 	*Manager
 	addr string
 	http *http.Client
+
+	ifMatch string // the header of its requests; "": none
 }
 
 // Observed returns a client that shares c's connections, and whose operations report to o.
@@ -97,6 +99,9 @@ func (c *Client) do(ctx context.Context, method, path string, body any) (io.Read
 		return nil, &ConnError{c.addr, err}
 	}
 	req.Header.Set(ProgramHeader, "1")
+	if c.ifMatch != "" {
+		req.Header.Set("If-Match", c.ifMatch)
+	}
 	if body != nil {
 		req.Header.Set("Content-Type", "application/json")
 	}

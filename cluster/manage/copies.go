@@ -51,17 +51,18 @@ func (c CopiesChange) Subject(name string) string {
 }
 
 // ChangeCopies begins the change, which the cluster continues by itself. AwaitCopies waits for it.
-func (m *Manager) ChangeCopies(ctx context.Context, r CopiesRequest) (c CopiesChange, err error) {
+func (m *Manager) ChangeCopies(ctx context.Context, r CopiesRequest) (CopiesChange, error) {
 	code, err := checkChange(r.Copies, r.Code, r.Compress, r.Class)
 	if err != nil {
-		return c, err
+		return CopiesChange{}, err
 	}
+	return Decide(ctx, m, []string{r.Name}, func(m *Manager, now *state.Map) (CopiesChange, error) { return m.changeCopies(ctx, now, r, code) })
+}
+
+func (m *Manager) changeCopies(ctx context.Context, now *state.Map, r CopiesRequest, code *state.Coding) (c CopiesChange, err error) {
 	cmd := state.Command{AlterCopy: &state.AlterCopy{Name: r.Name, Copies: r.Copies, Class: r.Class, Code: code}}
-	now, v, err := m.Find(ctx, r.Name, "")
-	if now != nil {
-		err = cmp.Or(Supported(now, &cmd), now.Admit(&cmd), err)
-	}
-	if err != nil {
+	v, missing := Lookup(now, r.Name, "")
+	if err := cmp.Or(Supported(now, &cmd), now.Admit(&cmd), missing); err != nil {
 		return c, err
 	}
 	c.Previous = now.CopiesOf(v)

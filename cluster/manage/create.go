@@ -35,6 +35,8 @@ func (m *Manager) CreateVDI(ctx context.Context, r CreateRequest) (VDI, error) {
 		return VDI{}, err
 	}
 	switch {
+	case r.FullCopy && len(m.preconditions) > 0:
+		return VDI{}, Malformed("a full copy takes no precondition")
 	case r.FullCopy && r.MultiWriter:
 		return m.createSharedCopy(ctx, r)
 	case r.Prealloc || r.FullCopy:
@@ -167,10 +169,12 @@ func (m *Manager) RenameVDI(ctx context.Context, r RenameRequest) (VDI, error) {
 	if err != nil {
 		return VDI{}, err
 	}
+	m = m.pinned(now, r.Name, "")
 	if remember := state.BeforeRename(now.Working(r.Name)); remember != nil {
 		if _, err := m.Do(ctx, state.Command{SetVDI: remember}); err != nil {
 			return VDI{}, err
 		}
+		m = m.afterChange()
 	}
 	return m.changeVDI(ctx, now, r.To, state.Command{RenameVDI: &state.RenameVDI{Name: r.Name, New: r.To}})
 }

@@ -50,6 +50,7 @@ func (m *Manager) DeleteVDI(ctx context.Context, r DeleteRequest) (Deletion, err
 	if missing != nil && !all {
 		return Deletion{}, missing
 	}
+	m = m.pinned(now, r.Name, r.Snapshot)
 	what, remains := "VDI "+r.Name, Notice{Text: readersOf(now, v)}
 	switch {
 	case r.Snapshot != "":

@@ -60,6 +60,7 @@ var kinds = []struct {
 	{"unformatted", state.ErrUnformatted, http.StatusConflict},
 	{"formatted", state.ErrFormatted, http.StatusConflict},
 	{"stale", state.ErrStale, http.StatusConflict},
+	{"changed", state.ErrChanged, http.StatusPreconditionFailed},
 	{"unconfirmed", ErrUnconfirmed, http.StatusConflict},
 	{"wrong", state.ErrWrong, http.StatusConflict},
 	{"exists", fs.ErrExist, http.StatusConflict},

@@ -169,7 +169,7 @@ func (m *Manager) GrantHost(ctx context.Context, r GrantHostRequest) (Export, er
 			return Export{}, err
 		}
 	}
-	result, now, err := m.change(ctx, now, r.Name, cmd)
+	result, now, err := m.pinned(now, r.Name, r.Snapshot).change(ctx, now, r.Name, cmd)
 	if result.MetOtherHost() {
 		err = Refuse(err, OtherHost, "%v", err)
 	}
@@ -241,7 +241,7 @@ func (m *Manager) RevokeHost(ctx context.Context, r RevokeHostRequest) (Revocati
 			return Revocation{}, err
 		}
 	}
-	result, err := m.Do(ctx, state.Command{RevokeHost: &state.RevokeHost{Name: r.Name, Snap: r.Snapshot, Host: r.Host}})
+	result, err := m.pinned(now, r.Name, r.Snapshot).Do(ctx, state.Command{RevokeHost: &state.RevokeHost{Name: r.Name, Snap: r.Snapshot, Host: r.Host}})
 	if err != nil {
 		return Revocation{}, err
 	}

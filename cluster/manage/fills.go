@@ -85,7 +85,7 @@ func (m *Manager) GiveUpFill(ctx context.Context, r GiveUpFillRequest) ([]Fill, 
 	if err := m.confirm("", effect, units.Human(objects<<22), strings.Join(slices.Compact(names), ", ")); err != nil {
 		return nil, err
 	}
-	if _, now, err = m.change(ctx, now, r.Name, state.Command{GiveUpFill: &state.GiveUpFill{Name: r.Name, Zeros: r.Zeros}}); err != nil {
+	if _, now, err = m.pinned(now, r.Name, "").change(ctx, now, r.Name, state.Command{GiveUpFill: &state.GiveUpFill{Name: r.Name, Zeros: r.Zeros}}); err != nil {
 		return nil, err
 	}
 	return slices.DeleteFunc(FillsOf(now), func(f Fill) bool { return !slices.Contains(f.VDIs, r.Name) }), nil

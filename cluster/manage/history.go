@@ -31,7 +31,10 @@ type HistoryStep struct {
 
 // GetHistory returns all snapshots of a VDI, also the minutely ones.
 func (m *Manager) GetHistory(ctx context.Context, r VDIRequest) (History, error) {
-	now, err := m.mapWith(ctx, r.Name)
+	if err := m.checkKnown(ctx, r.Name); err != nil {
+		return History{}, err
+	}
+	now, err := m.Cluster.Map(ctx)
 	if err != nil {
 		return History{}, err
 	}
@@ -92,14 +95,14 @@ func ownBytes(m *state.Map, v *state.VDI, usage Usage) uint64 {
 	return min(bytes, v.Size)
 }
 
-// mapWith returns the whole map, if the caller may see the named VDIs and they exist.
-func (m *Manager) mapWith(ctx context.Context, names ...string) (*state.Map, error) {
+// checkKnown refuses VDIs that the caller may not see, or that do not exist.
+func (m *Manager) checkKnown(ctx context.Context, names ...string) error {
 	for _, name := range names {
 		if now, _, err := m.Find(ctx, name, ""); err != nil && (now == nil || len(now.Snapshots(name)) == 0) {
-			return nil, err
+			return err
 		}
 	}
-	return m.Cluster.Map(ctx)
+	return nil
 }
 
 // SnapshotAtRequest names a VDI and a time.
@@ -143,10 +146,13 @@ func (m *Manager) RollBackGroup(ctx context.Context, r GroupRollbackRequest) ([]
 	case byTime && byTag || r.Undo == (byTime || byTag) || r.Undo && r.Purge:
 		return nil, Malformed("a rollback needs either a time or a snapshot, and an undo takes neither and purges nothing")
 	}
-	now, err := m.mapWith(ctx, r.VDIs...)
-	if err != nil {
+	if err := m.checkKnown(ctx, r.VDIs...); err != nil {
 		return nil, err
 	}
+	return Decide(ctx, m, r.VDIs, func(m *Manager, now *state.Map) ([]Snapshot, error) { return m.rollBackGroup(ctx, now, r) })
+}
+
+func (m *Manager) rollBackGroup(ctx context.Context, now *state.Map, r GroupRollbackRequest) ([]Snapshot, error) {
 	targets, err := r.targets(now)
 	if err != nil {
 		return nil, err

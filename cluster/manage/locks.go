@@ -60,7 +60,11 @@ func (m *Manager) ListLocks(ctx context.Context, _ struct{}) ([]Lock, error) {
 // UnlockVDI ends the sessions of a VDI's writers, which get errors from then on. If there are
 // none, it lets the VDI be replaced although guests have it as a read-only disk.
 func (m *Manager) UnlockVDI(ctx context.Context, r VDIRequest) (VDI, error) {
-	now, v, err := m.Find(ctx, r.Name, "")
+	return Decide(ctx, m, []string{r.Name}, func(m *Manager, now *state.Map) (VDI, error) { return m.unlock(ctx, now, r) })
+}
+
+func (m *Manager) unlock(ctx context.Context, now *state.Map, r VDIRequest) (VDI, error) {
+	v, err := Lookup(now, r.Name, "")
 	if err != nil {
 		return VDI{}, err
 	}
@@ -74,6 +78,9 @@ func (m *Manager) UnlockVDI(ctx context.Context, r VDIRequest) (VDI, error) {
 	}
 	if err != nil {
 		return VDI{}, err
+	}
+	if v.UID != "" { // a guest that has come since the question keeps the VDI
+		m = m.requiring(state.Precondition{Name: r.Name, Match: v.UID, SessGen: v.SessGen})
 	}
 	return m.changeVDI(ctx, now, r.Name, state.Command{Unlock: &state.Unlock{Name: r.Name}})
 }
@@ -122,7 +129,7 @@ func (m *Manager) HandOver(ctx context.Context, r HandoverRequest) (VDI, error) 
 		return VDI{}, err
 	}
 	cmd.ReadOnly = r.ReadOnly && now.AtLevel(7) // below, no guest is a writer before it has written
-	return m.changeVDI(ctx, now, r.Name, state.Command{HandoverVDI: cmd})
+	return m.pinned(now, r.Name, "").changeVDI(ctx, now, r.Name, state.Command{HandoverVDI: cmd})
 }
 
 // CancelHandover ends a handover. A client that has opened the VDI for it can only read from then

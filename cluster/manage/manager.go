@@ -44,6 +44,8 @@ type Manager struct {
 	Reports  Reports   // may be nil for operations that need only the map
 	Data     DataMover // may be nil likewise
 	Observer Observer
+
+	preconditions []state.Precondition // of every command: see IfMatch
 }
 
 // Observer is the caller's side of an operation. Each function may be nil, and is never called
@@ -118,6 +120,7 @@ func (m *Manager) Do(ctx context.Context, cmd state.Command) (state.Result, erro
 
 func (m *Manager) doOnce(ctx context.Context, cmd state.Command) (state.Result, error) {
 	cmd.ID, cmd.Time = rand.Text(), time.Now()
+	cmd.If = cmd.If.And(m.preconditions...)
 	sent, until := false, time.Now().Add(retryFor)
 	if ctx.Err() != nil {
 		return state.Result{}, context.Cause(ctx)

@@ -43,6 +43,7 @@ func (c nodeMover) Fill(ctx context.Context, m *Manager, r CreateRequest) error 
 
 func (c nodeMover) Shrink(ctx context.Context, m *Manager, r ShrinkRequest) error {
 	path := "/v1/vdis/" + url.PathEscape(r.Name) + "/shrink"
+	c.Client = c.sendingIfMatch(m.preconditions)
 	err := c.Stream(ctx, m.Observer, http.MethodPost, path, r, new(VDI))
 	if !errors.Is(err, ErrUnconfirmed) {
 		return err

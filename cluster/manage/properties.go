@@ -30,20 +30,23 @@ func (m *Manager) ConfigureVDI(ctx context.Context, r SettingsRequest) (VDI, err
 			return VDI{}, malformed(err)
 		}
 	}
-	if err := m.confirmShorterRule(ctx, r.Name, cmd.SetVDI.Settings[state.SnapshotsSetting]); err != nil {
-		return VDI{}, err
+	rule := cmd.SetVDI.Settings[state.SnapshotsSetting]
+	if rule == "" {
+		return m.changeVDI(ctx, nil, r.Name, cmd)
 	}
-	return m.changeVDI(ctx, nil, r.Name, cmd)
+	return Decide(ctx, m, []string{r.Name}, func(m *Manager, now *state.Map) (VDI, error) {
+		if err := m.confirmShorterRule(now, r.Name, rule); err != nil {
+			return VDI{}, err
+		}
+		return m.changeVDI(ctx, now, r.Name, cmd)
+	})
 }
 
 // confirmShorterRule names the snapshots that a VDI's new rule would delete.
-func (m *Manager) confirmShorterRule(ctx context.Context, name, rule string) error {
+func (m *Manager) confirmShorterRule(now *state.Map, name, rule string) error {
 	next, err := retain.ParseSchedule(rule)
-	if err != nil || rule == "" {
-		return nil
-	}
-	now, v, err := m.Find(ctx, name, "")
-	if err != nil {
+	v := now.Working(name)
+	if err != nil || v == nil {
 		return nil // the change itself reports it
 	}
 	was, _ := retain.ParseSchedule(v.Settings[state.SnapshotsSetting])
@@ -168,7 +171,7 @@ func (m *Manager) ChangeKey(ctx context.Context, r ChangeKeyRequest) (VDI, error
 	if err != nil {
 		return VDI{}, err
 	}
-	changed, err := m.changeVDI(ctx, now, r.Name, state.Command{ChangeKey: &state.ChangeKey{Name: r.Name, To: r.Encryption}})
+	changed, err := m.pinned(now, r.Name, "").changeVDI(ctx, now, r.Name, state.Command{ChangeKey: &state.ChangeKey{Name: r.Name, To: r.Encryption}})
 	v := now.Newest(r.Name)
 	if err != nil || v == nil || v.Encryption == nil {
 		return changed, err

@@ -25,14 +25,12 @@ func (m *Manager) ResizeVDI(ctx context.Context, r ResizeRequest) (VDI, error) {
 	if err != nil {
 		return VDI{}, malformed(err)
 	}
-	now, err := m.Cluster.Family(ctx, r.Name)
-	if err != nil {
-		return VDI{}, err
-	}
-	if v := now.Working(r.Name); v != nil && size < v.Size {
-		return VDI{}, Refuse(fs.ErrInvalid, WouldShrink, "the VDI has %d bytes, so this would shrink it", v.Size)
-	}
-	return m.changeVDI(ctx, now, r.Name, state.Command{ResizeVDI: &state.ResizeVDI{Name: r.Name, Size: size, Reconnect: r.Reconnect}})
+	return Decide(ctx, m, []string{r.Name}, func(m *Manager, now *state.Map) (VDI, error) {
+		if v := now.Working(r.Name); v != nil && size < v.Size {
+			return VDI{}, Refuse(fs.ErrInvalid, WouldShrink, "the VDI has %d bytes, so this would shrink it", v.Size)
+		}
+		return m.changeVDI(ctx, now, r.Name, state.Command{ResizeVDI: &state.ResizeVDI{Name: r.Name, Size: size, Reconnect: r.Reconnect}})
+	})
 }
 
 // ShrinkRequest makes a VDI smaller.
@@ -46,7 +44,11 @@ func (m *Manager) ShrinkVDI(ctx context.Context, r ShrinkRequest) (_ VDI, err er
 	if r.Size, err = state.RoundSize(r.Size); err != nil {
 		return VDI{}, malformed(err)
 	}
-	now, v, err := m.Find(ctx, r.Name, "")
+	return Decide(ctx, m, []string{r.Name}, func(m *Manager, now *state.Map) (VDI, error) { return m.shrink(ctx, now, r) })
+}
+
+func (m *Manager) shrink(ctx context.Context, now *state.Map, r ShrinkRequest) (VDI, error) {
+	v, err := Lookup(now, r.Name, "")
 	if err != nil {
 		return VDI{}, err
 	}

@@ -133,7 +133,13 @@ func (m *Manager) RollBack(ctx context.Context, r RollbackRequest) (VDI, error) 
 	if r.Snapshot == "" {
 		return VDI{}, Malformed("a rollback needs a snapshot")
 	}
-	now, snap, err := m.Find(ctx, r.Name, r.Snapshot)
+	return Decide(ctx, m, []string{r.Name}, func(m *Manager, now *state.Map) (VDI, error) {
+		return m.pinned(now, r.Name, r.Snapshot).rollBack(ctx, now, r)
+	})
+}
+
+func (m *Manager) rollBack(ctx context.Context, now *state.Map, r RollbackRequest) (VDI, error) {
+	snap, err := Lookup(now, r.Name, r.Snapshot)
 	if err == nil {
 		err = checkRollback(now, r.Name)
 	}
@@ -149,6 +155,9 @@ func (m *Manager) RollBack(ctx context.Context, r RollbackRequest) (VDI, error) 
 	if v != nil && v.Size != snap.Size {
 		text += fmt.Sprintf(" Its size returns from %s to %s.", units.Human(v.Size), units.Human(snap.Size))
 	}
+	if v.Equals(snap) {
+		text = fmt.Sprintf("VDI %s has had no writer since it was rolled back to snapshot %s, so this changes nothing.", r.Name, r.Snapshot)
+	}
 	cmd := state.Command{Rollback: &state.Rollback{Name: r.Name, Snap: r.Snapshot, Purge: r.Purge && now.AtLevel(3)}}
 	if err := m.confirmTrashing(ctx, now, cmd, "", text); err != nil {
 		return VDI{}, err
@@ -158,8 +167,12 @@ func (m *Manager) RollBack(ctx context.Context, r RollbackRequest) (VDI, error) 
 
 // UndoRollback returns a VDI to what it held before its last rollback.
 func (m *Manager) UndoRollback(ctx context.Context, r VDIRequest) (VDI, error) {
+	return Decide(ctx, m, []string{r.Name}, func(m *Manager, now *state.Map) (VDI, error) { return m.undoRollback(ctx, now, r) })
+}
+
+func (m *Manager) undoRollback(ctx context.Context, now *state.Map, r VDIRequest) (VDI, error) {
 	cmd := state.Command{Rollback: &state.Rollback{Name: r.Name, Undo: true}}
-	now, _, err := m.Find(ctx, r.Name, "")
+	_, err := Lookup(now, r.Name, "")
 	if err == nil {
 		err = cmp.Or(checkRollback(now, r.Name), Supported(now, &cmd))
 	}

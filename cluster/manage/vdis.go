@@ -15,6 +15,8 @@ import (
 // VDI is a virtual disk with its snapshots.
 type VDI struct {
 	Name      string            `json:"name"`
+	UID       string            `json:"uid,omitempty" description:"tells it from every other VDI, through snapshots, rollbacks and renames; absent below level 12"`
+	ETag      string            `json:"etag,omitempty" description:"the uid with a revision that every change renews; If-Match takes either"`
 	Size      uint64            `json:"size" description:"bytes"`
 	Used      *uint64           `json:"used,omitempty" description:"bytes of one copy, with the snapshots; only in answers to GET, while all primaries answer"`
 	Copies    int               `json:"copies"`
@@ -82,7 +84,7 @@ func VDIsOf(m *state.Map, usage Usage) []VDI {
 	list := []VDI{}
 	for i, v := range living {
 		if i == 0 || living[i-1].Name != v.Name {
-			list = append(list, VDI{Name: v.Name, From: sourceOf(m, v), Writers: []string{}, Snapshots: []Snapshot{}})
+			list = append(list, VDI{Name: v.Name, UID: m.UID(v.Name), ETag: m.ETag(v.Name), From: sourceOf(m, v), Writers: []string{}, Snapshots: []Snapshot{}})
 		}
 		d := &list[len(list)-1]
 		d.Size, d.Shared, d.Settings, d.Deleted = v.Size, v.Shared, v.Settings, m.Outlived(v)

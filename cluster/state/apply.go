@@ -68,6 +68,11 @@ func (e *edit) run(c *Command) *Error {
 	if err := e.admitTenant(r, c); err != nil {
 		return err
 	}
+	for _, p := range c.If.List() {
+		if err := p.Check(e.m); err != nil {
+			return asError(err)
+		}
+	}
 	if err := e.m.CheckMirrors(c); err != nil {
 		return asError(err)
 	}
@@ -76,6 +81,9 @@ func (e *edit) run(c *Command) *Error {
 	}
 	if err := r.apply(e, args); err != nil {
 		return e.old.blameRound(err)
+	}
+	if !r.Routine { // such a command only prepares the change
+		e.spendETags(c)
 	}
 	if err := e.keepExports(); err != nil {
 		return err
@@ -96,6 +104,9 @@ func (e *edit) seal() {
 	}
 	if e.m.AtLevel(5) && !e.old.AtLevel(5) {
 		e.adoptGrants()
+	}
+	if e.m.AtLevel(12) && !e.old.AtLevel(12) {
+		e.identifyAll()
 	}
 	if e.vdisOwned && e.m.HasFills() {
 		e.dropUnreadFills()

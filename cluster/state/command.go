@@ -37,6 +37,7 @@ const (
 	TooFew           // the set would have fewer than min-copies (R10)
 	Denied           // the proposer lacks the right; a node says so in place of proposing
 	OverQuota        // the proposer's tenant would exceed a limit
+	Changed          // a precondition does not hold (Command.If)
 )
 
 // Format makes the cluster out of the nodes registered with raft so far.

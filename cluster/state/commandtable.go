@@ -23,6 +23,9 @@ type Command struct {
 	// Tenant is the tenant of that user. The gate sets it, and Apply then enforces its limits.
 	Tenant string `json:"tenant,omitempty" level:"4"`
 
+	// If has the command refused as Changed, unless all its preconditions hold.
+	If Preconditions `json:"if,omitzero" level:"12"`
+
 	// Proposer is the highest level that the proposer's program can do; 0: that of this program. It
 	// goes as far as the leader, in the header of KindPropose.
 	Proposer int `json:"-"`

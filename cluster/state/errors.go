@@ -14,6 +14,7 @@ var (
 	ErrFormatted   = errors.New("the cluster is formatted already")
 	ErrWrong       = errors.New("does not belong here")
 	ErrTooFew      = errors.New("too few replicas would remain in sync")
+	ErrChanged     = errors.New("a precondition does not hold")
 )
 
 // Words of the original, which its users know.
@@ -52,6 +53,8 @@ func (c Code) Err() error {
 		return ErrTooFew
 	case OverQuota:
 		return syscall.ENOSPC
+	case Changed:
+		return ErrChanged
 	}
 	return fmt.Errorf("unknown result code %d", uint8(c))
 }

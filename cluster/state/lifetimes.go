@@ -18,6 +18,7 @@ package state
 //	mirror    kept             from the peer      cleared       see rejoin
 //	terms     kept             kept               cleared       kept
 //	export    kept             kept (level 6)     cleared       kept (level 6)
+//	uid       kept             kept               cleared       kept
 //
 // A transition names the parts that it leaves out, so a new field is kept unless somebody decides
 // otherwise. TestEveryFieldHasALifetime asks for the part of each new field.
@@ -32,8 +33,9 @@ const (
 	partMirror                    // what the other site knows it by
 	partTerms                     // what an operator or a tenant has decided for it
 	partExport                    // what NVMe hosts know it by (NV10)
+	partUID                       // what preconditions know it by
 
-	wholeDisk = partExport<<1 - 1
+	wholeDisk = partUID<<1 - 1
 )
 
 // inherit gives v these parts of the disk whose working VDI old is, or was.
@@ -55,6 +57,9 @@ func (v *VDI) inherit(old *VDI, parts part) {
 	}
 	if parts&partExport != 0 {
 		v.ExportUUID, v.Grants, v.Physical4K = old.ExportUUID, old.Grants, old.Physical4K
+	}
+	if parts&partUID != 0 {
+		v.UID = old.UID
 	}
 }
 

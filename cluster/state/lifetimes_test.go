@@ -20,13 +20,14 @@ var lifetimes = []struct {
 	{"the snapshot", 0, `Tag SnapID Frozen Next ByRule ByTenant QuiesceID Quiesced Minutely Absences
 		Origin UniqueOrigin Mirror Common Moment FrozenAt Altered Agreed`},
 	{"a running operation", 0, `Closing CloseTag CloseWith SessGen SessFor SessFirst Tenure Handover Quiesce Unquiesced
-		Unwritten Shortened Prepared Reconnect`},
+		Unwritten Shortened Prepared Reconnect Revision RolledBackTo`},
 	{"sharing", partSharing, "Shared"},
 	{"settings", partSettings, "Settings Attributes"},
 	{"history", partHistory, "LastSnap LastBackup Former"},
 	{"mirror", partMirror, "MirrorID"},
 	{"terms", partTerms, "OwnRule Ceilings"},
 	{"export", partExport, "ExportUUID Grants Physical4K"},
+	{"uid", partUID, "UID"},
 }
 
 // eachDiskField calls f with the fields of some parts.
@@ -207,7 +208,7 @@ var transitions = []struct {
 		s.snapshot(theDisk, "third")
 		return before, s.m.VDI(before.Vid)
 	}},
-	{name: "clone", run: func(_ *testing.T, s diskSite) (_, _ *VDI) {
+	{name: "clone", changed: partUID, run: func(_ *testing.T, s diskSite) (_, _ *VDI) {
 		before := s.furnished()
 		s.snapshot(theDisk, "third")
 		return before, s.m.VDI(s.must(Command{CloneVDI: &CloneVDI{Name: theDisk, Snap: "third", New: "acme.new"}}).Vid)
@@ -229,13 +230,13 @@ var transitions = []struct {
 		s.must(Command{PurgeTrash: &PurgeTrash{Items: []uint64{item}}})
 		return before, s.m.VDI(before.Vid)
 	}},
-	{name: "a rolled-back state as a new VDI", kept: partSharing, changed: partTerms, run: func(_ *testing.T, s diskSite) (_, _ *VDI) {
+	{name: "a rolled-back state as a new VDI", kept: partSharing, changed: partTerms | partUID, run: func(_ *testing.T, s diskSite) (_, _ *VDI) {
 		before := s.furnished()
 		item := s.must(Command{Rollback: &Rollback{Name: theDisk, Snap: "first"}}).Index
 		s.must(Command{Undelete: &Undelete{Name: theDisk, Item: item, As: "acme.new"}})
 		return before, s.m.Working("acme.new")
 	}},
-	{name: "a deleted state as a new VDI, after a clone has continued its disk", kept: partSharing, changed: partTerms,
+	{name: "a deleted state as a new VDI, after a clone has continued its disk", kept: partSharing, changed: partTerms | partUID,
 		run: func(_ *testing.T, s diskSite) (_, _ *VDI) {
 			before := s.furnished()
 			item := s.must(Command{DeleteVDI: &DeleteVDI{Name: theDisk}}).Index
@@ -243,7 +244,7 @@ var transitions = []struct {
 			s.must(Command{Undelete: &Undelete{Name: theDisk, Item: item, As: "acme.new"}})
 			return before, s.m.Working("acme.new")
 		}},
-	{name: "a fill under a deleted disk's name", level: 5, run: func(_ *testing.T, s diskSite) (_, _ *VDI) {
+	{name: "a fill under a deleted disk's name", level: 5, changed: partUID, run: func(_ *testing.T, s diskSite) (_, _ *VDI) {
 		before := s.furnished()
 		s.must(Command{DeleteVDI: &DeleteVDI{Name: theDisk}})
 		staged := s.must(Command{CreateVDI: &CreateVDI{Name: RestoringName(theDisk), Size: 1 << 20}}).Index

@@ -309,6 +309,13 @@ type VDI struct {
 	Tenure Tenure `json:"tenure,omitzero" level:"7"`
 	// Handover says that another client may take the VDI over from the one that writes it.
 	Handover *Handover `json:"handover,omitempty" level:"2"`
+	// UID lasts as long as the disk, which its identity does not. Snapshots get it when they outlive
+	// their disk. Revision is the map index of the disk's last change (precondition.go).
+	UID      string `json:"uid,omitempty" level:"12"`
+	Revision uint64 `json:"revision,omitempty" level:"12"`
+	// RolledBackTo is the snapshot that a working VDI still equals: it has had no writer and no
+	// other size since its rollback.
+	RolledBackTo VidGen `json:"rolledBackTo,omitzero" level:"12"`
 	// ByRule says that the cluster took the snapshot by its disk's rule (SnapshotsSetting), and may
 	// delete it. A working VDI has it while such a snapshot is being taken.
 	ByRule bool `json:"byRule,omitempty" level:"2"`

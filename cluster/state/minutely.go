@@ -43,9 +43,9 @@ func (e *edit) closeMinutely(c *CloseVDI) *Error {
 
 // mayBeWritten records that the contents of a working VDI may change from now on (W3).
 func (e *edit) mayBeWritten(v *VDI) *VDI {
-	if v.Unwritten {
+	if v.Unwritten || v.RolledBackTo != (VidGen{}) {
 		v = e.vdi(v.Vid)
-		v.Unwritten = false
+		v.Unwritten, v.RolledBackTo = false, VidGen{}
 		e.putVDI(v)
 	}
 	return v

@@ -169,7 +169,9 @@ func (e *edit) freezeCopy(v *VDI, prefix string) (snap, work *VDI, _ *Error) {
 	}
 	e.putVDI(closing)
 	e.freeze(closing, vid)
-	return e.vdi(closing.Vid), e.vdi(vid), nil
+	work = e.vdi(vid)
+	work.RolledBackTo = VidGen{} // callers may give it other contents
+	return e.vdi(closing.Vid), work, nil
 }
 
 // returnTo gives the copies of a set the contents, names and keys that they had at a moment. Their

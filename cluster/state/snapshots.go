@@ -175,7 +175,7 @@ func (e *edit) freeze(v *VDI, vid uint32) {
 	snap.State, snap.Tag, snap.SnapID, snap.Frozen, snap.Next = Frozen, v.CloseTag, v.LastSnap+1, e.now, vid
 	snap.shed(wholeDisk &^ partSharing)
 	snap.Closing, snap.CloseTag, snap.CloseWith, snap.SessFor, snap.Handover = 0, "", nil, "", nil
-	snap.Tenure = Tenure{}
+	snap.Tenure, snap.Revision, snap.RolledBackTo = Tenure{}, 0, VidGen{}
 	snap.UniqueOrigin, snap.FrozenAt, next.ByTenant = e.m.AtLevel(3), e.stamp(), false
 	snap.Quiesce, snap.Unquiesced, next.Quiesce = nil, nil, v.Quiesce.past(v.Closing, snap)
 	e.putVDI(snap)

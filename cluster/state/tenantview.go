@@ -93,7 +93,7 @@ func (u *User) tenantSees(v *VDI) *VDI {
 	bare.Name, bare.Tag, bare.SnapID, bare.State, bare.Held = v.Name, v.Tag, v.SnapID, v.State, v.Held
 	bare.Created, bare.Frozen, bare.Origin, bare.UniqueOrigin = v.Created, v.Frozen, v.Origin, v.UniqueOrigin
 	bare.Shared, bare.Next, bare.Closing, bare.LastSnap, bare.SessGen = v.Shared, v.Next, v.Closing, v.LastSnap, v.SessGen
-	bare.Absences, bare.Altered = v.Absences, v.Altered
+	bare.Absences, bare.Altered, bare.UID, bare.Revision = v.Absences, v.Altered, v.UID, v.Revision
 	bare.Reconnect, bare.Attributes, bare.Encryption = v.Reconnect, v.Attributes, v.Encryption
 	for key, value := range v.Settings {
 		if isLimit(key) { // clients enforce them

@@ -67,7 +67,7 @@ func (e *edit) undeleteVDI(it TrashItem, name string) *Error {
 		e.moveOutlived(name)
 		e.revive(v.Vid, name, func(v *VDI) {
 			v.Disk = e.index
-			v.shed(partHistory | partMirror | partExport)
+			v.shed(partHistory | partMirror | partExport | partUID)
 		})
 		return e.giveDefaults(name)
 	}

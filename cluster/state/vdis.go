@@ -19,6 +19,7 @@ func (e *edit) ownVDIs() {
 func (e *edit) putVDI(vs ...*VDI) {
 	e.ownVDIs()
 	for _, v := range vs {
+		e.identify(v)
 		i, found := vdiAt(e.m.VDIs, v.Vid)
 		if found {
 			e.allow(e.m.VDIs[i], v)
@@ -139,7 +140,7 @@ func (e *edit) cloneVDI(c *CloneVDI) *Error {
 	if !c.Adopt || c.New != c.Name {
 		e.moveOutlived(c.New)
 	} else {
-		v.LastSnap = max(v.LastSnap, e.adoptTrash(c.New))
+		v.UID, v.LastSnap = e.m.UID(c.New), max(v.LastSnap, e.adoptTrash(c.New))
 	}
 	e.putVDI(v)
 	e.res.Vid = vid
@@ -176,6 +177,10 @@ func (e *edit) rollbackAs(c *Rollback, id uint64) *Error {
 	if err := e.mayRollBack(v); err != nil {
 		return err
 	}
+	if v.Equals(to) { // an item without data could push the last rollback's out of the trash
+		e.res.Vid = v.Vid
+		return nil
+	}
 	vid := e.newVid(c.Name)
 	if vid == 0 {
 		return refuse(Invalid, "every VDI number is in use")
@@ -191,11 +196,18 @@ func (e *edit) rollbackAs(c *Rollback, id uint64) *Error {
 		Created: e.now, Encryption: to.Encryption,
 	}
 	now.inherit(v, wholeDisk)
+	if e.m.AtLevel(12) {
+		now.RolledBackTo = VidGen{to.Vid, to.Gen}
+	}
 	e.putVDI(now)
 	e.noteAbsences(c.Name, v.Vid)
 	e.res.Vid = vid
 	return nil
 }
+
+// Equals reports whether a working VDI is still as its rollback to this snapshot has left it. Then
+// another such rollback changes nothing. v may be nil.
+func (v *VDI) Equals(snap *VDI) bool { return v != nil && v.RolledBackTo == VidGen{snap.Vid, snap.Gen} }
 
 // mayRollBack says why a working VDI cannot be replaced by another state of its disk.
 func (e *edit) mayRollBack(v *VDI) *Error {
@@ -231,7 +243,7 @@ func (e *edit) resizeVDI(c *ResizeVDI) *Error {
 		}
 	}
 	v = e.vdi(v.Vid)
-	v.Size, v.Unwritten = size, false
+	v.Size, v.Unwritten, v.RolledBackTo = size, false, VidGen{}
 	if c.Reconnect {
 		v.Reconnect = e.index
 	}
@@ -281,6 +293,7 @@ func (e *edit) deleteVDI(c *DeleteVDI) *Error {
 		e.discard(c, slices.DeleteFunc(e.m.Snapshots(v.Name), func(s *VDI) bool { return !e.m.mayExpire(s) })...)
 	}
 	e.discard(c, v)
+	e.leaveUID(v)
 	e.res.Vid = v.Vid
 	return nil
 }

@@ -14,10 +14,23 @@ import (
 // call runs one operation, as shell.manage does, and returns its result.
 func call[In, Out any](s *shell, c *cli.Context, what string, op func(*manage.Client, context.Context, In) (Out, error), in In) (out Out, err error) {
 	err = s.manage(c, what, func(ctx context.Context, m *manage.Client) (err error) {
-		out, err = op(m, ctx, in)
+		if m, err = ifMatch(c, m, manage.SubjectsOf(in)...); err == nil {
+			out, err = op(m, ctx, in)
+		}
 		return err
 	})
 	return out, err
+}
+
+var ifMatchFlag = &cli.StringFlag{Name: "if-match",
+	Usage: "change nothing unless the VDI has this `UID` or ETag, which sheep vdi info --json shows; commas separate those of several VDIs"}
+
+// ifMatch returns a client that changes the named VDIs only under the precondition of --if-match.
+func ifMatch(c *cli.Context, m *manage.Client, names ...string) (*manage.Client, error) {
+	if !c.IsSet(ifMatchFlag.Name) {
+		return m, nil
+	}
+	return m.IfMatch(c.Context, names, c.String(ifMatchFlag.Name))
 }
 
 // perform is call for a command that prints nothing.

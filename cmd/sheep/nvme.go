@@ -25,14 +25,14 @@ func (s *shell) nvmeCommand() *command {
 		{Command: cli.Command{Name: "grant", Usage: "let a host use a VDI, or read a snapshot", Action: s.nvmeGrant, Flags: withAsk(
 			&cli.BoolFlag{Name: "also", Usage: "beside the hosts that have it, for a live migration or a clustered file system"},
 			&cli.BoolFlag{Name: "no-auth", Usage: "exempt the host from authentication in a secure cluster"},
-			&cli.BoolFlag{Name: "force", Aliases: []string{"f"}, Usage: "do not ask if the VDI is encrypted"})},
+			&cli.BoolFlag{Name: "force", Aliases: []string{"f"}, Usage: "do not ask if the VDI is encrypted"}, ifMatchFlag)},
 			Args: []argument{exportArg, hostArg}, Examples: []string{"sheep nvme grant db nqn.2026-12.com.example:host1", "sheep nvme grant db nqn.2026-12.com.example:host2 --also"}},
 		{Command: cli.Command{Name: "revoke", Usage: "end a host's grant, and wait until its requests are over", Action: s.nvmeRevoke,
-			Flags: withAsk(&cli.BoolFlag{Name: "force", Aliases: []string{"f"}, Usage: "do not ask if the host is connected"})},
+			Flags: withAsk(&cli.BoolFlag{Name: "force", Aliases: []string{"f"}, Usage: "do not ask if the host is connected"}, ifMatchFlag)},
 			Args: []argument{exportArg, hostArg}, Examples: []string{"sheep nvme revoke db nqn.2026-12.com.example:host1"}},
 		{Command: cli.Command{Name: "list", Usage: "list the exports with their hosts and paths", Flags: withAsk(), Action: s.nvmeList},
 			Args: []argument{optional(vdiArg)}, Examples: []string{"sheep nvme list", "sheep nvme list db --json"}},
-		{Command: cli.Command{Name: "move", Usage: "have another portal serve a VDI's I/O", Flags: withAsk(), Action: s.nvmeMove},
+		{Command: cli.Command{Name: "move", Usage: "have another portal serve a VDI's I/O", Flags: withAsk(ifMatchFlag), Action: s.nvmeMove},
 			Args: []argument{vdiArg, nodeArg}, Examples: []string{"sheep nvme move db node2"}},
 		{Command: cli.Command{Name: "secret", Usage: "show or replace the secrets with which a host authenticates", Action: s.nvmeSecret, Flags: withAsk(
 			&cli.BoolFlag{Name: "new", Usage: "replace them; the old ones work until the host has used the new ones"},

@@ -119,7 +119,7 @@ func (s *shell) moveLocally(c *cli.Context, m *manage.Client) *image.Mover {
 func (s *shell) vdiCloneCommand() *command {
 	return &command{Command: cli.Command{Name: "clone", Usage: "create a VDI from a snapshot", Action: s.vdiClone,
 		Flags: withKey(encryptFlag, snapshotFlag, atFlag, sharedFlag, verboseFlag,
-			&cli.BoolFlag{Name: "copy", Usage: "copy all data, so that the new VDI shares none with the snapshot"})},
+			&cli.BoolFlag{Name: "copy", Usage: "copy all data, so that the new VDI shares none with the snapshot"}, ifMatchFlag)},
 		Topic: "Snapshots and clones", Args: []argument{snapshotArg, newArg}, Values: values{"snapshot": cmdline.Snapshots},
 		Examples: []string{"sheep vdi clone debian:v1 vm2", "sheep vdi clone db --at 14:02:30 db-before"}}
 }
@@ -142,6 +142,10 @@ func (s *shell) vdiClone(c *cli.Context) error {
 		failure = "Failed to create VDI " + r.Name
 	}
 	return s.manage(c, failure, func(ctx context.Context, m *manage.Client) error {
+		m, err := ifMatch(c, m, name)
+		if err != nil {
+			return err
+		}
 		if r.FullCopy {
 			_, source, err := m.Find(ctx, name, snap)
 			if err == nil {
@@ -160,7 +164,7 @@ func (s *shell) vdiClone(c *cli.Context) error {
 }
 
 func (s *shell) vdiRenameCommand() *command {
-	return &command{Command: cli.Command{Name: "rename", Usage: "rename a VDI and its snapshots, also while it is in use", Flags: withAsk(), Action: s.vdiRename},
+	return &command{Command: cli.Command{Name: "rename", Usage: "rename a VDI and its snapshots, also while it is in use", Flags: withAsk(ifMatchFlag), Action: s.vdiRename},
 		Topic: "Basics", Args: []argument{vdiArg, newArg}, Examples: []string{"sheep vdi rename vm1 web1"}}
 }
 
@@ -171,7 +175,7 @@ func (s *shell) vdiRename(c *cli.Context) error {
 
 func (s *shell) vdiResizeCommand() *command {
 	return &command{Command: cli.Command{Name: "resize", Usage: "grow or shrink a VDI", Action: s.vdiResize, Flags: withKey(forceFlag,
-		&cli.BoolFlag{Name: "reconnect", Usage: "close the VDI's NBD connections: clients that reconnect see the new size, others get I/O errors"})},
+		&cli.BoolFlag{Name: "reconnect", Usage: "close the VDI's NBD connections: clients that reconnect see the new size, others get I/O errors"}, ifMatchFlag)},
 		Topic: "Basics",
 		Args: []argument{vdiArg,
 			{Name: "SIZE", Help: "the new size, such as 40G, or a change, such as +10G or -1G; without a unit it is in bytes", Kind: cmdline.Size, Complete: cmdline.Nothing}},
@@ -179,27 +183,39 @@ func (s *shell) vdiResizeCommand() *command {
 }
 
 func (s *shell) vdiResize(c *cli.Context) error {
-	typed := c.Args().Get(1)
-	size, err := s.newSize(c, c.Args().First(), typed)
+	name, typed := c.Args().First(), c.Args().Get(1)
+	newSize, err := sizeChange(c, name, typed)
 	if err != nil {
 		return err
 	}
-	r := manage.ResizeRequest{Name: c.Args().First(), Size: size, Reconnect: c.Bool("reconnect")}
-	err = s.manage(c, "Failed to resize VDI "+r.Name, func(ctx context.Context, m *manage.Client) error {
-		if _, err := m.ResizeVDI(ctx, r); manage.ReasonOf(err) != manage.WouldShrink || typed[0] == '+' {
+	err = s.manage(c, "Failed to resize VDI "+name, func(ctx context.Context, client *manage.Client) error {
+		client, err := ifMatch(c, client, name)
+		if err != nil {
 			return err
 		}
-		if r.Reconnect {
-			return usagef("sheep vdi resize: --reconnect is only for a VDI that grows, because a VDI must be closed to shrink")
-		}
-		m.Observer.Confirm = func(n manage.Notice) error { return s.confirm(c, strings.TrimSpace(n.Text+" "+sizeRemark(typed))) }
-		_, v, err := m.Find(ctx, r.Name, "")
-		if err == nil {
-			s.moveLocally(c, m).Keys, err = keysFor(c, v, true)
-		}
-		if err == nil {
-			_, err = m.ShrinkVDI(ctx, manage.ShrinkRequest{Name: r.Name, Size: size})
-		}
+		mover := s.moveLocally(c, client)
+		client.Observer.Confirm = func(n manage.Notice) error { return s.confirm(c, strings.TrimSpace(n.Text+" "+sizeRemark(typed))) }
+		_, err = manage.Decide(ctx, client.Manager, []string{name}, func(m *manage.Manager, now *state.Map) (manage.VDI, error) {
+			size, err := newSize(now)
+			if err != nil {
+				return manage.VDI{}, err
+			}
+			v, err := m.ResizeVDI(ctx, manage.ResizeRequest{Name: name, Size: size, Reconnect: c.Bool("reconnect")})
+			if manage.ReasonOf(err) != manage.WouldShrink || typed[0] == '+' {
+				return v, err
+			}
+			if c.Bool("reconnect") {
+				return v, usagef("sheep vdi resize: --reconnect is only for a VDI that grows, because a VDI must be closed to shrink")
+			}
+			_, larger, err := m.Find(ctx, name, "")
+			if err == nil {
+				mover.Keys, err = keysFor(c, larger, true)
+			}
+			if err != nil {
+				return v, err
+			}
+			return m.ShrinkVDI(ctx, manage.ShrinkRequest{Name: name, Size: size})
+		})
 		return err
 	})
 	if err == nil {

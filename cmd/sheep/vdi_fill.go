@@ -29,7 +29,7 @@ func (s *shell) vdiFillCommand() *command {
 	return &command{Command: cli.Command{Name: "fill", Usage: "show the restores and imports with --now that are incomplete, or give one up", Action: s.vdiFill,
 		Flags: withAsk(forceFlag,
 			&cli.BoolFlag{Name: "give-up", Usage: "the source is lost: make reads of the missing data fail instead of wait"},
-			&cli.BoolFlag{Name: "zeros", Usage: "with --give-up: replace the missing data with zeros, permanently"})},
+			&cli.BoolFlag{Name: "zeros", Usage: "with --give-up: replace the missing data with zeros, permanently"}, ifMatchFlag)},
 		Topic: "Data in and out", Args: []argument{optional(vdiArg)}, Examples: []string{"sheep vdi fill", "sheep vdi fill vm1 --give-up"}}
 }
 

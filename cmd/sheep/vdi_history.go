@@ -21,7 +21,7 @@ import (
 func (s *shell) vdiSnapshotCommand() *command {
 	return &command{Command: cli.Command{Name: "snapshot", Usage: "take a snapshot of a VDI, or of several VDIs at the same moment", Action: s.vdiSnapshot, Flags: withAsk(
 		&cli.StringFlag{Name: "snapshot", Aliases: []string{"s"}, Usage: "the snapshot's `TAG`; without one it has only its number"}, verboseFlag,
-		&cli.BoolFlag{Name: "quiesce", Usage: "freeze the guest that the setting guest names; if that fails, warn and take the snapshot anyway"})},
+		&cli.BoolFlag{Name: "quiesce", Usage: "freeze the guest that the setting guest names; if that fails, warn and take the snapshot anyway"}, ifMatchFlag)},
 		Topic:    "Snapshots and clones",
 		Args:     []argument{{Name: "NAME", Help: "a VDI's name; NAME:TAG also gives the snapshot's tag", Kind: cmdline.NewSnapshot, Complete: cmdline.VDIs, Repeated: true}},
 		Examples: []string{"sheep vdi snapshot vm1:monday", "sheep vdi snapshot db db-log -s before-upgrade"}}
@@ -36,6 +36,10 @@ func (s *shell) vdiSnapshot(c *cli.Context) error {
 		return usagef("%v", err) // the original's words, alone on their line
 	}
 	return s.manage(c, "Failed to create snapshot for "+strings.Join(names, ", "), func(ctx context.Context, m *manage.Client) error {
+		m, err := ifMatch(c, m, names...)
+		if err != nil {
+			return err
+		}
 		list, err := m.TakeGroupSnapshot(ctx, manage.GroupSnapshotRequest{VDIs: names, Tag: c.String("snapshot"), Quiesce: c.Bool("quiesce")})
 		for i := 0; i < len(list) && err == nil && c.Bool("verbose"); i++ {
 			var v *state.VDI
@@ -51,7 +55,7 @@ func (s *shell) vdiRollbackCommand() *command {
 	return &command{Command: cli.Command{Name: "rollback", Usage: "roll VDIs back to a snapshot or a time, all or none", Action: s.vdiRollback,
 		Flags: withAsk(snapshotFlag, atFlag, forceFlag,
 			&cli.BoolFlag{Name: "undo", Usage: "undo the last rollback"},
-			&cli.BoolFlag{Name: "purge", Usage: "do not keep the current contents in the trash"})},
+			&cli.BoolFlag{Name: "purge", Usage: "do not keep the current contents in the trash"}, ifMatchFlag)},
 		Topic: "Snapshots and clones", Args: []argument{repeated(snapshotArg)}, Values: values{"snapshot": cmdline.Snapshots},
 		Examples: []string{"sheep vdi rollback vm1:monday", "sheep vdi rollback db db-log --at 14:02:30", "sheep vdi rollback vm1 --undo"}}
 }
@@ -81,7 +85,7 @@ func (s *shell) vdiRollback(c *cli.Context) error {
 func (s *shell) vdiDeleteCommand() *command {
 	return &command{Command: cli.Command{Name: "delete", Usage: "delete VDIs, or one snapshot of each", Action: s.vdiDelete, Flags: withAsk(snapshotFlag, forceFlag,
 		&cli.BoolFlag{Name: "with-snapshots", Usage: "also delete all its snapshots, which otherwise stay"},
-		&cli.BoolFlag{Name: "purge", Usage: "destroy it at once, or remove it from the trash"}, itemFlag)},
+		&cli.BoolFlag{Name: "purge", Usage: "destroy it at once, or remove it from the trash"}, itemFlag, ifMatchFlag)},
 		Topic: "Basics", Args: []argument{{Name: "NAME", Help: "a VDI's name", Kind: cmdline.OwnTag, Complete: cmdline.Exports, Repeated: true}},
 		Values:   values{"snapshot": cmdline.Snapshots},
 		Examples: []string{"sheep vdi delete vm1:monday", "sheep vdi delete vm1 --with-snapshots", "sheep vdi delete scratch --purge"}}

@@ -105,7 +105,7 @@ func (s *shell) vdiChangeKeyCommand() *command {
 	return &command{Command: cli.Command{Name: "change-key", Usage: "change the key of an encrypted VDI and its snapshots, also while it is in use", Action: s.vdiChangeKey,
 		Flags: withKey(
 			&cli.StringFlag{Name: "new-key-file", TakesFile: true, Usage: "`PATH` of the new key"},
-			&cli.StringFlag{Name: "new-key-command", Usage: "a shell `COMMAND` that prints the new key"})},
+			&cli.StringFlag{Name: "new-key-command", Usage: "a shell `COMMAND` that prints the new key"}, ifMatchFlag)},
 		Topic: "Storage and encryption", Args: []argument{vdiArg}, Examples: []string{"sheep vdi change-key vm1 --key-file old.key --new-key-file new.key"}}
 }
 
@@ -116,6 +116,10 @@ func (s *shell) vdiChangeKey(c *cli.Context) error {
 	}
 	name := c.Args().First()
 	return s.manage(c, "Failed to change the key of VDI "+name, func(ctx context.Context, m *manage.Client) error {
+		m, err := ifMatch(c, m, name)
+		if err != nil {
+			return err
+		}
 		now, _, err := m.Find(ctx, name, "")
 		if now == nil || now.Newest(name) == nil { // the snapshots of a deleted VDI have a key too
 			return err

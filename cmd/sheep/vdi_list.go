@@ -34,6 +34,9 @@ type vdiRow struct {
 	Tag     string    `json:"tag"`
 	Alone   bool      `json:"diskDeleted,omitempty"` // a snapshot whose disk was deleted
 
+	UID  string `json:"uid,omitempty"`  // of its VDI, as in manage.VDI
+	ETag string `json:"etag,omitempty"` // likewise; absent: a snapshot
+
 	Quiesced bool `json:"quiesced,omitempty"` // a snapshot for which its guest was frozen
 	Minutely bool `json:"minutely,omitempty"` // a snapshot that only --minutely shows
 
@@ -177,6 +180,10 @@ func vdiRows(m *state.Map, usage manage.Usage, footprints manage.Footprints, hea
 		row := vdiRow{Kind: kindOf(m, v), Name: v.Name, ID: v.SnapID, Size: v.Size, Used: usage[v.Vid], Created: bornAt(v),
 			Vid: fmt.Sprintf("%06x", v.Vid), Tag: v.Tag, Alone: m.Outlived(v), Settings: v.Settings, Handover: manage.HandoverOf(m, v), MultiWriter: v.Shared,
 			LastBackup: v.LastBackup, Standby: m.Standby(v), Health: health[v.Vid], Quiesced: v.Quiesced, Minutely: m.Transient(v)}
+		row.UID = m.UID(v.Name)
+		if v.SnapID == 0 {
+			row.ETag = m.ETag(v.Name)
+		}
 		if v.SnapID == 0 && v.SessGen != 0 {
 			row.Stamp = m.Stamp(v)
 		}

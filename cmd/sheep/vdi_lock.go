@@ -18,7 +18,7 @@ func (s *shell) vdiLockCommand() *command {
 	return &command{Command: cli.Command{Name: "lock", Usage: "list and break the locks of clients"}, Topic: "Writers", Below: []*command{
 		{Command: cli.Command{Name: "list", Usage: "list the clients that have a VDI or a snapshot open", Flags: withAsk(), Action: s.lockList},
 			Args: []argument{optional(vdiArg)}, Examples: []string{"sheep vdi lock list"}},
-		{Command: cli.Command{Name: "unlock", Usage: "break the lock on a VDI; its client gets I/O errors", Flags: withAsk(forceFlag), Action: s.lockUnlock},
+		{Command: cli.Command{Name: "unlock", Usage: "break the lock on a VDI; its client gets I/O errors", Flags: withAsk(forceFlag, ifMatchFlag), Action: s.lockUnlock},
 			Args: []argument{vdiArg}, Examples: []string{"sheep vdi lock unlock vm1"}},
 	}}
 }
@@ -108,7 +108,7 @@ func (s *shell) vdiHandoverCommand() *command {
 			&cli.StringFlag{Name: "to", DefaultText: "any", Usage: "only a client on `HOST`"},
 			&cli.DurationFlag{Name: "for", Value: manage.DefaultHandoverTime, Usage: "how long the client may take to open the VDI"},
 			&cli.BoolFlag{Name: "read-only", Usage: "the guest only reads the VDI, so other programs on its new host may write it"},
-			&cli.BoolFlag{Name: "cancel", Usage: "cancel the handover; a client that has opened the VDI for it becomes read-only"})},
+			&cli.BoolFlag{Name: "cancel", Usage: "cancel the handover; a client that has opened the VDI for it becomes read-only"}, ifMatchFlag)},
 		Topic: "Writers", Args: []argument{vdiArg}, Examples: []string{"sheep vdi handover vm1 --to host2"}}
 }
 

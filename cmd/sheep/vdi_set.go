@@ -29,7 +29,7 @@ func diskSettingsHelp() string {
 
 func (s *shell) vdiSetCommand() *command {
 	return &command{Command: cli.Command{Name: "set", Usage: "change or list a VDI's settings", ArgsUsage: "NAME [KEY=VALUE]...", Description: diskSettingsHelp(),
-		Flags: withAsk(forceFlag), Action: s.vdiSet},
+		Flags: withAsk(forceFlag, ifMatchFlag), Action: s.vdiSet},
 		Topic: "Basics",
 		Args: []argument{vdiArg,
 			{Name: "KEY", Help: "one of the settings above, with = and its value", Kind: cmdline.Size, Complete: cmdline.Source{Words: diskSettingKeys}, Optional: true, Repeated: true}},
@@ -111,7 +111,7 @@ func ceilingsText(m *state.Map, v *state.VDI) string {
 func (s *shell) vdiSetattrCommand() *command {
 	return &command{Command: cli.Command{Name: "setattr", Usage: "set a custom attribute on a VDI; without VALUE, read it from stdin", Action: s.vdiSetattr, Flags: withAsk(
 		&cli.BoolFlag{Name: "exclusive", Aliases: []string{"x"}, Usage: "fail if the VDI has that attribute already"},
-		&cli.BoolFlag{Name: "delete", Aliases: []string{"d"}, Usage: "delete the attribute"})},
+		&cli.BoolFlag{Name: "delete", Aliases: []string{"d"}, Usage: "delete the attribute"}, ifMatchFlag)},
 		Topic: "Custom attributes", Args: []argument{vdiArg, attributeArg, {Name: "VALUE", Help: "the attribute's value", Complete: cmdline.Nothing, Optional: true}},
 		Examples: []string{"sheep vdi setattr vm1 owner alice"}}
 }
@@ -160,7 +160,7 @@ func (s *shell) alterCopyCommand() *command {
 		Usage:  "change the number of copies, the code, the compression or the drive class of a VDI, its snapshots and their clones, also while they are in use",
 		Action: s.alterCopy, Flags: withAsk(copiesFlagOr("unchanged"), compressFlag, newClassFlag, forceFlag,
 			&cli.BoolFlag{Name: "alone", Usage: "refuse if other VDIs share its data, and would change with it"},
-			&cli.BoolFlag{Name: "no-wait", Usage: "return at once; the cluster continues by itself"})},
+			&cli.BoolFlag{Name: "no-wait", Usage: "return at once; the cluster continues by itself"}, ifMatchFlag)},
 		Topic: "Storage and encryption", Args: []argument{vdiArg},
 		Examples: []string{"sheep vdi alter-copy vm1 --copies 3", "sheep vdi alter-copy vm1 --compress", "sheep vdi alter-copy vm1 -c 4:2",
 			"sheep vdi alter-copy vm1 --class ssd"}}
@@ -181,7 +181,11 @@ func (s *shell) alterCopy(c *cli.Context) error {
 		return err
 	}
 	const continues = "the change of copies continues, and `sheep status --all` shows its progress"
-	v, err := call(s, c, "", (*manage.Client).AwaitCopies, manage.VDIRequest{Name: name})
+	var v manage.VDI
+	err = s.manage(c, "", func(ctx context.Context, m *manage.Client) (err error) { // not call: --if-match is used up
+		v, err = m.AwaitCopies(ctx, manage.VDIRequest{Name: name})
+		return err
+	})
 	switch {
 	case c.Context.Err() != nil:
 		return &coded{exitFailed, "Interrupted; " + continues}

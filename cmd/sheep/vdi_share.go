@@ -9,7 +9,7 @@ import (
 var sharedFlag = &cli.BoolFlag{Name: "shared", Usage: "allow several clients to write it at once"}
 
 func (s *shell) vdiShareCommand() *command {
-	return &command{Command: cli.Command{Name: "share", Usage: "allow several clients to write a VDI at once; it must have no writer now", Flags: withAsk(), Action: s.vdiShare},
+	return &command{Command: cli.Command{Name: "share", Usage: "allow several clients to write a VDI at once; it must have no writer now", Flags: withAsk(ifMatchFlag), Action: s.vdiShare},
 		Topic: "Writers", Args: []argument{vdiArg}, Examples: []string{"sheep vdi share quorum-disk"}}
 }
 
@@ -19,7 +19,7 @@ func (s *shell) vdiShare(c *cli.Context) error {
 }
 
 func (s *shell) vdiUnshareCommand() *command {
-	return &command{Command: cli.Command{Name: "unshare", Usage: "allow only one writer of a VDI at a time; it must have none now", Flags: withAsk(), Action: s.vdiUnshare},
+	return &command{Command: cli.Command{Name: "unshare", Usage: "allow only one writer of a VDI at a time; it must have none now", Flags: withAsk(ifMatchFlag), Action: s.vdiUnshare},
 		Topic: "Writers", Args: []argument{vdiArg}, Examples: []string{"sheep vdi unshare quorum-disk"}}
 }
 

@@ -249,7 +249,8 @@ func (w *waysCluster) contents() string {
 		rules = append(rules, set.Keep)
 	}
 	text, _ := json.Marshal([]any{m.VDIs, rules, m.Sessions, m.Settings, m.Pools, m.DefaultPool, m.Transfers, m.Access, manage.HealthOf(m), m.Removal(1)})
-	return regexp.MustCompile(`"mirrorID":"\w+"`).ReplaceAllString(string(text), "mirrorID") // it depends on the cluster's identity
+	// The first depends on the cluster's identity, the second on whether a command was conditional.
+	return regexp.MustCompile(`("mirrorID"):"\w+"|("revision"):\d+`).ReplaceAllString(string(text), "$1$2")
 }
 
 func TestEveryWayInHasTheSameOutcome(t *testing.T) {

@@ -81,6 +81,9 @@ func provision(ctx context.Context, d *client.Disk, report Report) error {
 func (mv *Mover) Shrink(ctx context.Context, m *manage.Manager, r manage.ShrinkRequest) error {
 	return mv.Connect(ctx, func(cl *client.Client) error {
 		return mv.open(ctx, cl, r.Name, "", func(d *client.Disk) error {
+			if err := m.CheckPreconditions(ctx, r.Name); err != nil {
+				return err
+			}
 			if r.Size >= d.Size() {
 				return manage.Refuse(state.ErrStale, "", "the VDI was resized a moment ago: try again")
 			}
@@ -92,10 +95,13 @@ func (mv *Mover) Shrink(ctx context.Context, m *manage.Manager, r manage.ShrinkR
 			if confirm := m.Observer.Confirm; err == nil && confirm != nil {
 				err = confirm(manage.Notice{Text: shrinkQuestion(r, d.Size(), uint64(data), len(cl.Map().Snapshots(r.Name)))})
 			}
+			if err == nil { // the question may have been open for long
+				err = m.CheckPreconditions(ctx, r.Name)
+			}
 			if err != nil {
 				return err
 			}
-			return vdi.Shrink(ctx, d, r.Size, m.Cluster.Propose)
+			return vdi.Shrink(ctx, d, r.Size, func(ctx context.Context, cmd *state.Command) (state.Result, error) { return m.Do(ctx, *cmd) })
 		})
 	})
 }
