@@ -91,9 +91,9 @@ func (m *Map) CheckCopies(copies int) error {
 	return nil
 }
 
-// AdmitName refuses a command that gives a VDI a new name with spaces. It applies to commands that
-// come by HTTP. The leader does not call it: the original protocol allows such names, and a restore
-// or an import must be able to keep one.
+// AdmitName refuses a command that gives a VDI a new name with spaces, or the name "." or "..". It
+// applies to commands that come by HTTP. The leader does not call it: the original protocol allows
+// spaces, and a restore or an import must be able to keep a name.
 func (m *Map) AdmitName(c *Command) error {
 	name := ""
 	switch {
@@ -110,12 +110,22 @@ func (m *Map) AdmitName(c *Command) error {
 	if _, staged := cutRestoring(name); staged || repeated {
 		return nil
 	}
-	return checkNoSpaces(name)
+	return cmp.Or(checkNoSpaces(name), CheckNoDots(name))
 }
 
 // CheckNewName is CheckName for a name that a user chooses. Existing VDIs may have spaces in their
-// names (AdmitName).
-func CheckNewName(name string) error { return cmp.Or(CheckName(name), checkNoSpaces(name)) }
+// names (AdmitName), or be called "." or "..".
+func CheckNewName(name string) error {
+	return cmp.Or(CheckName(name), checkNoSpaces(name), CheckNoDots(name))
+}
+
+// CheckNoDots refuses the names that HTTP clients remove from the path of a URL.
+func CheckNoDots(name string) error {
+	if name == "." || name == ".." {
+		return refuse(Invalid, "Invalid VDI name %q: it cannot be part of a URL", name)
+	}
+	return nil
+}
 
 func checkNoSpaces(name string) error {
 	if strings.ContainsFunc(name, unicode.IsSpace) {

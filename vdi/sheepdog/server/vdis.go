@@ -146,6 +146,9 @@ func (c *conn) create(q named) (*state.VDI, error) {
 	if q.Erasure != 0 {
 		return nil, fmt.Errorf("%w: erasure coding is not supported: use copies", sheepdog.Invalid)
 	}
+	if err := state.CheckNoDots(q.name); err != nil {
+		return nil, err
+	}
 	// QEMU creates a disk without a size for a format such as qcow2, and lets it grow.
 	create := &state.CreateVDI{Name: q.name, Size: max(q.Size, state.SectorSize)}
 	if q.Copies != q.answer.Copies { // the default is allowed even with too few nodes
@@ -156,6 +159,9 @@ func (c *conn) create(q named) (*state.VDI, error) {
 
 func (c *conn) clone(q named, base *state.VDI) (*state.VDI, error) {
 	back := base.Name == q.name // the client has deleted the disk to go back to this snapshot
+	if err := state.CheckNoDots(q.name); err != nil && !back {
+		return nil, err
+	}
 	v, err := c.do(c.ctx, state.Command{CloneVDI: &state.CloneVDI{Name: base.Name, Snap: number(base), New: q.name, Adopt: back}})
 	if err == nil && q.Size > v.Size {
 		v, err = c.grow(v, q.Size)
