@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/sheepdog-go/sheepdog/cluster/state"
+	"github.com/sheepdog-go/sheepdog/internal/units"
 )
 
 // Lock is one client that has a VDI or a snapshot open.
@@ -36,6 +37,11 @@ func (m *Manager) ListLocks(ctx context.Context, _ struct{}) ([]Lock, error) {
 	if err != nil {
 		return nil, err
 	}
+	return LocksOf(now), nil
+}
+
+// LocksOf is ListLocks for a map.
+func LocksOf(now *state.Map) []Lock {
 	type reader struct {
 		vid    uint32
 		client string
@@ -54,7 +60,35 @@ func (m *Manager) ListLocks(ctx context.Context, _ struct{}) ([]Lock, error) {
 		}
 		locks = append(locks, l)
 	}
-	return locks, nil
+	return locks
+}
+
+// Access says what the client does with the VDI.
+func (l Lock) Access() string {
+	switch {
+	case l.Deleted:
+		return "reads, deleted"
+	case l.Heir:
+		return "reads, may take over"
+	case l.Handover != "":
+		return "hands over, " + l.Handover
+	case l.ReadOnly:
+		return "reads"
+	}
+	return "writes"
+}
+
+// Text describes the lock in a line.
+func (l Lock) Text() string {
+	who := l.Owner
+	if l.Guest != "" {
+		who = l.Guest + " through " + l.Owner
+	}
+	line := fmt.Sprintf("%s, since %s: %s", who, units.Minute(l.Since), l.Access())
+	if l.ID > 0 {
+		line += " snapshot " + cmp.Or(l.Tag, fmt.Sprint(l.ID))
+	}
+	return line
 }
 
 // UnlockVDI ends the sessions of a VDI's writers, which get errors from then on. If there are

@@ -137,6 +137,39 @@ func (d Drain) Cost() string {
 	return strings.Join(parts, ", ")
 }
 
+// CostNote is Cost as a sentence that begins with a space, or "".
+func (d Drain) CostNote() string {
+	if d.Cost() == "" {
+		return ""
+	}
+	return " No other node can take all its copies, so they stay until it is removed; then " + d.Cost() + "."
+}
+
+// ZoneNote is SameZone as a sentence, or "".
+func (d Drain) ZoneNote() string {
+	if d.SameZone == 0 {
+		return ""
+	}
+	return fmt.Sprintf("%d groups will have several copies in one zone.", d.SameZone)
+}
+
+// Outlook says how far the drain is. It is "" if the node is empty, and can be removed.
+func (d Drain) Outlook(name func(state.NodeID) string) string {
+	switch {
+	case d.Busy > 0:
+		return d.Remaining(name)
+	case d.Stalled+d.Unprotected > 0:
+		return "add a node before removing it"
+	case d.Blocked != "":
+		return "cannot be removed yet: " + d.Blocked
+	case d.Cost() != "":
+		return "can be removed: " + d.Cost()
+	case d.InSync > 0:
+		return "can be removed"
+	}
+	return ""
+}
+
 // RemoveNode removes a node permanently, after confirmation. The cluster refuses while it needs the
 // node.
 func (m *Manager) RemoveNode(ctx context.Context, r NodeRequest) (Done, error) {

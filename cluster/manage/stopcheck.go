@@ -36,6 +36,33 @@ type Guest struct {
 	Fills  bool   `json:"fills,omitempty" description:"the client is no guest, but the restore or import that still copies the VDI's data"`
 }
 
+// Verdict is OK in words.
+func (c StopCheck) Verdict() string {
+	if c.OK {
+		return "Safe to stop: node " + strings.Join(c.Nodes, ", ")
+	}
+	return "Not safe to stop: node " + strings.Join(c.Nodes, ", ")
+}
+
+// MeanwhileNote is Meanwhile as a sentence, or "".
+func (c StopCheck) MeanwhileNote() string {
+	if c.Meanwhile == "" {
+		return ""
+	}
+	return "Until it is back, " + c.Meanwhile + "."
+}
+
+// Dependence says what serves the guest, and what interrupts it.
+func (g Guest) Dependence() (servedBy, interruptedBy string) {
+	switch {
+	case g.Served:
+		return "the node", "a restart of the node"
+	case g.Fills:
+		return "its restore or import, " + g.Client, "a reboot of the machine; repeat that command then"
+	}
+	return g.Client, "a reboot of the machine"
+}
+
 // OKToStop checks whether the cluster can spare some nodes now. Before it says yes, the nodes test
 // their drives. It reserves nothing: StartMaintenance does.
 func (m *Manager) OKToStop(ctx context.Context, r StopRequest) (StopCheck, error) {

@@ -39,9 +39,9 @@ func (s *shell) nodeDrain(c *cli.Context) error {
 	if err != nil {
 		return err
 	}
-	s.inform(c, "Node %s is being drained; it keeps serving meanwhile.%s\n", r.Node, drainCost(d))
-	if d.SameZone > 0 {
-		s.inform(c, "%d groups will have several copies in one zone.\n", d.SameZone)
+	s.inform(c, "Node %s is being drained; it keeps serving meanwhile.%s\n", r.Node, d.CostNote())
+	if note := d.ZoneNote(); note != "" {
+		s.inform(c, "%s\n", note)
 	}
 	if !c.Bool("wait") && !(style(c) == output.Text && terminal(s.err) && terminal(s.stdout)) {
 		s.inform(c, "`sheep node list` shows the progress, and when the node can be removed.\n")
@@ -52,7 +52,7 @@ func (s *shell) nodeDrain(c *cli.Context) error {
 	if d, err = call(s, c, "Failed to watch the drain", (*manage.Client).AwaitDrain, r); err == nil && d.Blocked != "" {
 		return fmt.Errorf("Node %s cannot be removed yet: %s; %s", r.Node, d.Blocked, health.SeeStatus)
 	} else if err == nil {
-		s.inform(c, "%s%s\n", health.Removable(r.Node), drainCost(d))
+		s.inform(c, "%s%s\n", health.Removable(r.Node), d.CostNote())
 	} else if c.Context.Err() != nil && !c.Bool("wait") {
 		return nil
 	}
@@ -82,13 +82,6 @@ func (s *shell) inform(c *cli.Context, format string, v ...any) {
 	if style(c) == output.Text {
 		s.printf(format, v...)
 	}
-}
-
-func drainCost(d manage.Drain) string {
-	if d.Cost() == "" {
-		return ""
-	}
-	return " No other node can take all its copies, so they stay until it is removed; then " + d.Cost() + "."
 }
 
 func (s *shell) nodeRemoveCommand() *command {

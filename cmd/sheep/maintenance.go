@@ -70,11 +70,7 @@ func (s *shell) okToStop(c *cli.Context) error {
 	if err != nil {
 		return err
 	}
-	verdict := "Safe to stop: node %s\n"
-	if !check.OK {
-		verdict = "Not safe to stop: node %s\n"
-	}
-	s.inform(c, verdict, strings.Join(check.Nodes, ", "))
+	s.inform(c, "%s\n", check.Verdict())
 	if err := s.printStopCheck(c, check); err != nil || check.OK {
 		return err
 	}
@@ -97,8 +93,8 @@ func (s *shell) printStopCheck(c *cli.Context, check manage.StopCheck) error {
 	for _, reason := range check.Reasons {
 		s.printf("  - %s\n", reason)
 	}
-	if check.Meanwhile != "" {
-		s.printf("Until it is back, %s.\n", check.Meanwhile)
+	if note := check.MeanwhileNote(); note != "" {
+		s.printf("%s\n", note)
 	}
 	if len(check.Guests) == 0 {
 		return nil
@@ -106,14 +102,8 @@ func (s *shell) printStopCheck(c *cli.Context, check manage.StopCheck) error {
 	s.printf("These guests depend on the node or its machine:\n")
 	t := output.NewTable(output.Column{Title: "VDI"}, output.Column{Title: "Node"}, output.Column{Title: "Served by"}, output.Column{Title: "Interrupted by"})
 	for _, g := range check.Guests {
-		switch {
-		case g.Served:
-			t.Row(g.VDI, g.Node, "the node", "a restart of the node")
-		case g.Fills:
-			t.Row(g.VDI, g.Node, "its restore or import, "+g.Client, "a reboot of the machine; repeat that command then")
-		default:
-			t.Row(g.VDI, g.Node, g.Client, "a reboot of the machine")
-		}
+		servedBy, interruptedBy := g.Dependence()
+		t.Row(g.VDI, g.Node, servedBy, interruptedBy)
 	}
 	return t.Write(s.out)
 }

@@ -63,18 +63,9 @@ func serviceWords(n *admin.Node, all []admin.Node) string {
 	}
 	text := n.State
 	if n.Removal != nil {
-		switch d := (manage.Drain{Removal: *n.Removal}); {
-		case d.Busy > 0:
-			text += " (" + d.Remaining(name) + ")"
-		case d.Stalled+d.Unprotected > 0:
-			text += " (add a node before removing it)"
-		case n.Blocked != "":
-			text += " (cannot be removed yet: " + n.Blocked + ")"
-		case d.Cost() != "":
-			text += " (can be removed: " + d.Cost() + ")"
-		case n.InSync > 0:
-			text += " (can be removed)"
-		default:
+		if outlook := (manage.Drain{Removal: *n.Removal, Blocked: n.Blocked}).Outlook(name); outlook != "" {
+			text += " (" + outlook + ")"
+		} else {
 			text = "empty, can be removed"
 		}
 	}

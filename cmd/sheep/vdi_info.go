@@ -282,14 +282,7 @@ func (d *vdiDetails) healthText() string {
 func (d *vdiDetails) users() []string {
 	var writers, others []string
 	for _, l := range d.Locks {
-		who := l.Owner
-		if l.Guest != "" {
-			who = l.Guest + " through " + l.Owner
-		}
-		line := fmt.Sprintf("%s, since %s: %s", who, units.Minute(l.Since), cmp.Or(lockAccess(l), "writes"))
-		if l.ID > 0 {
-			line += " snapshot " + cmp.Or(l.Tag, fmt.Sprint(l.ID))
-		}
+		line := l.Text()
 		if l.ReadOnly {
 			others = append(others, line)
 		} else {

@@ -1,7 +1,6 @@
 package main
 
 import (
-	"cmp"
 	"fmt"
 	"slices"
 	"strings"
@@ -52,9 +51,9 @@ func (s *shell) lockList(c *cli.Context) error {
 		{Title: "VDI id", Width: 7, Right: true, Gap: 1}, {Title: "Since", Width: 19}, {Title: owner}, {Title: "Access"}, {Title: "Guest", Optional: true}}
 	t := output.NewTable(columns...)
 	for _, l := range locks {
-		row := []string{"", l.Name, fmt.Sprint(l.ID), l.Vid, l.Since.Local().Format(time.DateTime), l.Owner, lockAccess(l), l.Guest}
-		if !s.dog { // its scripts take the last word of a writer's line for the owner
-			row[6] = cmp.Or(row[6], "writes")
+		row := []string{"", l.Name, fmt.Sprint(l.ID), l.Vid, l.Since.Local().Format(time.DateTime), l.Owner, l.Access(), l.Guest}
+		if s.dog && row[6] == "writes" { // its scripts take the last word of a writer's line for the owner
+			row[6] = ""
 		}
 		t.Row(row...)
 		fields := []any{l.Name, l.ID, l.Vid, l.Since, l.Owner}
@@ -80,21 +79,6 @@ func nameOwners(m *state.Map, locks []manage.Lock) {
 	for i := range locks {
 		locks[i].Owner = names.Spell(locks[i].Owner)
 	}
-}
-
-// lockAccess describes a client that is not an ordinary writer.
-func lockAccess(l manage.Lock) string {
-	switch {
-	case l.Deleted:
-		return "reads, deleted"
-	case l.Heir:
-		return "reads, may take over"
-	case l.Handover != "":
-		return "hands over, " + l.Handover
-	case l.ReadOnly:
-		return "reads"
-	}
-	return ""
 }
 
 func (s *shell) lockUnlock(c *cli.Context) error {
