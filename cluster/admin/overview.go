@@ -94,7 +94,7 @@ func (s *Server) gather(ctx context.Context) *Overview {
 	m := s.node.Map()
 	o := &Overview{Time: time.Now(), Self: s.node.UUID(), Map: m}
 	var wg sync.WaitGroup
-	wg.Go(func() { o.Nodes = s.monitor.Nodes(ctx) })
+	wg.Go(func() { o.Nodes = withBlocked(m, s.monitor.Nodes(ctx)) })
 	wg.Go(func() { o.Log = s.latestEvents(ctx, m) })
 	wg.Go(func() { o.Traffic = s.monitor.Traffic(ctx) })
 	var footprints manage.Footprints
@@ -106,7 +106,7 @@ func (s *Server) gather(ctx context.Context) *Overview {
 	o.Events = released(o.Log)
 	o.Status = s.monitor.StatusOf(m, o.Nodes, o.Traffic)
 	o.vdis = sync.OnceValue(func() []VDI {
-		return healthOfVDIs(m, o.Nodes, manage.Living(m)).AddTo(m, footprints.AddTo(m, VDIsOf(m, o.Usage)))
+		return s.healthOfVDIs(m, o.Nodes, manage.Living(m)).AddTo(m, footprints.AddTo(m, VDIsOf(m, o.Usage)))
 	})
 	o.Resync = s.monitor.Progress(m, manage.ShardGroupsOf(o.Nodes)...)
 	o.Needed = needed(m, o.Nodes)

@@ -25,17 +25,11 @@ func (l local) VDIHealth(ctx context.Context, name string) (manage.VDIHealth, er
 	}
 	nodes := slices.DeleteFunc(monitor.NodesOf(m), func(n Node) bool { return !m.Node(n.ID).Up })
 	l.s.monitor.Ask(ctx, nodes)
-	return healthOfVDIs(m, nodes, vdis), nil
+	return l.s.healthOfVDIs(m, nodes, vdis), nil
 }
 
-func healthOfVDIs(m *state.Map, nodes []Node, vdis []*state.VDI) manage.VDIHealth {
-	facts := manage.FactsOf(m, nodes, time.Now())
-	for _, n := range nodes {
-		if n.Self != nil {
-			facts.Waits = append(facts.Waits, n.Self.Waits...)
-		}
-	}
-	view, all := health.Assess(facts), manage.VDIHealth{}
+func (s *Server) healthOfVDIs(m *state.Map, nodes []Node, vdis []*state.VDI) manage.VDIHealth {
+	view, all := s.monitor.Assess(m, nodes), manage.VDIHealth{}
 	for _, v := range vdis {
 		all[v.Vid] = view.VDI(m.VDI(v.Vid)).String()
 	}

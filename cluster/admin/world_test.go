@@ -2,7 +2,9 @@ package admin_test
 
 import (
 	"fmt"
+	"maps"
 	"net"
+	"slices"
 	"strings"
 	"sync/atomic"
 	"testing"
@@ -51,7 +53,16 @@ func TestConditionsOfTrueNodes(t *testing.T) {
 		}
 		leader := w.Leader()
 		others := w.Others(leader)
+		w.Create("a", 1<<20)
+		expectVDI := func(health string) {
+			t.Helper()
+			w.Until(time.Minute, "the VDI is "+health, func() bool {
+				all, _ := others[1].Admin().VDIHealth(w.Ctx, "a")
+				return slices.Equal(slices.Collect(maps.Values(all)), []string{health})
+			})
+		}
 		expect(leader, admin.Running, "")
+		expectVDI("healthy")
 		others[0].Kill()
 		expect(leader, admin.Degraded, "start "+others[0].Host+":7000")
 		leader.Kill()
@@ -59,6 +70,7 @@ func TestConditionsOfTrueNodes(t *testing.T) {
 		if _, err := others[1].Admin().Map(w.Ctx); err == nil || !strings.Contains(err.Error(), "start ") {
 			t.Errorf("asked for the disks without a majority: %v", err)
 		}
+		expectVDI("paused")
 		nodes, _ := others[1].Admin().Nodes(w.Ctx)
 		for _, n := range nodes {
 			if up := n.Host == others[1].Host; up != (n.State == "up") {

@@ -38,7 +38,11 @@ func (v *View) findNodes() {
 		if n.Draining && v.Map.Removal(n.ID).Busy == 0 {
 			switch err := v.mayRemove(n.ID, v.groups); answerOf(err) {
 			case Yes:
-				v.add(key(Drained), n.Addr+" is drained, and can be removed")
+				text := " is drained, and can be removed"
+				if len(v.Map.Removal(n.ID).Fewer) > 0 {
+					text = " can be removed, but no other node can take all its copies, so fewer will remain"
+				}
+				v.add(key(Drained), n.Addr+text)
 			case No:
 				v.add(key(DrainBlocked), fmt.Sprintf("%s is drained, but cannot be removed: %s", n.Addr, Obstacle(err)))
 			}

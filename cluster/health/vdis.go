@@ -62,6 +62,9 @@ func (v *View) VDI(vdi *state.VDI) VDIHealth {
 }
 
 func (v *View) ofGroups(vdi *state.VDI) VDIHealth {
+	if v.outage == NoQuorum || v.outage == Rescuing { // their findings say that guests are paused
+		return VDIPaused
+	}
 	if v.pools == nil {
 		return VDIUnknown
 	}

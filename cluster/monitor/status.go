@@ -86,6 +86,11 @@ func (s *Monitor) statusOf(m *state.Map, nodes []manage.Node, loads map[string]t
 	return st
 }
 
+// Assess judges a map and the nodes' answers as the status does, but without mirrors and security.
+func (s *Monitor) Assess(m *state.Map, nodes []manage.Node) *health.View {
+	return health.Assess(s.factsOf(m, new(s.selfIn(nodes)), nodes))
+}
+
 // statusOfMap is the part of a status that the map alone shows.
 func statusOfMap(m *state.Map) manage.Status {
 	st := manage.Status{Cluster: state.BaseIdentity(m.Cluster), Created: m.Created, Index: m.Index, Epoch: m.Epoch, Epochs: epochsOf(m), Health: manage.HealthOf(m),
