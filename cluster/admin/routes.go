@@ -51,7 +51,7 @@ type Healthy struct {
 
 // routes is the whole API.
 func (s *Server) routes() []route {
-	return slices.Concat(s.clusterRoutes(), s.maintenanceRoutes(), s.rescueRoutes(), s.vdiRoutes(), s.encodingRoutes(), s.nvmeRoutes(), s.mirrorRoutes(), pulls{s}.routes(), s.trustRoutes(), s.accessRoutes(), s.profileRoutes(), s.doctorRoutes(), s.sessionRoutes(), s.userRoutes(), s.tenantRoutes(), s.nodeRoutes())
+	return slices.Concat(s.clusterRoutes(), s.maintenanceRoutes(), s.rescueRoutes(), s.vdiRoutes(), s.previewRoutes(), s.encodingRoutes(), s.nvmeRoutes(), s.mirrorRoutes(), pulls{s}.routes(), s.trustRoutes(), s.accessRoutes(), s.profileRoutes(), s.doctorRoutes(), s.sessionRoutes(), s.userRoutes(), s.tenantRoutes(), s.nodeRoutes())
 }
 
 func (s *Server) clusterRoutes() []route {

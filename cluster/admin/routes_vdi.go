@@ -51,7 +51,7 @@ func (s *Server) vdiRoutes() []route {
 		{pattern: "GET /v1/trash", id: "listTrash", need: access.Reader, tenants: true, strict: true, answer: s.getTrash, out: []TrashItem{},
 			summary: "List the trash, oldest first", query: []param{{"vdi", "only the items of this name"}}},
 		operation(s, "DELETE /v1/trash/{id}", "purgeTrash", operator, "Destroy an item of the trash", m.PurgeTrash, forTenants),
-		operation(s, "POST /v1/vdis/{name}/undelete", "undelete", operator, "Bring a VDI or a snapshot back from the trash", m.Undelete, asks, forTenants),
+		operation(s, "POST /v1/vdis/{name}/undelete", "undelete", operator, "Bring a VDI or a snapshot back from the trash", m.Undelete, asks, long, forTenants),
 
 		{pattern: "GET /v1/traffic", id: "getTraffic", need: access.Reader, answer: s.getTraffic, out: map[string]traffic.Load{},
 			summary: "Show the throughput and latency of each busy VDI",

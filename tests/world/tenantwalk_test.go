@@ -125,7 +125,7 @@ var closedRoutes = strings.Fields(`
 	examineNode findWritten forceRecovery format getAudit getCondition getFindings getHealth getLog
 	getMetrics getMirror getMirrorHistory getOptions getProfile getRecovery getSecurity getTraffic
 	getZeros giveUpFill grant importCertificate join joinRescue keepMirror listEvents listJoinTokens listNodes okToStop ping
-	previewForce previewRescue previewUndoRescue promoteMirror removeDisk removeNode rescue revoke rotateAuthority
+	preview previewForce previewRescue previewUndoRescue promoteMirror removeDisk removeNode rescue revoke rotateAuthority
 	setDefaultCopies setDriveClass setPublicMetrics setQuota setRole setSecurity setVNodes shrinkVDI shutdown
 	signServer startMaintenance stopNode undoRescue unpairMirror upgrade verify yieldMirror
 	addTenantHost removeTenantHost moveExport renewHostSecrets endOldSecrets`)
