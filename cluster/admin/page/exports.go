@@ -17,6 +17,8 @@ type exports struct {
 }
 
 func newExports(m *state.Map, query string) exports {
-	list := slices.DeleteFunc(manage.ExportsOf(m), func(x manage.Export) bool { return !matches(x.VDI, query) })
+	list := slices.DeleteFunc(manage.ExportsOf(m), func(x manage.Export) bool {
+		return !matches(x.VDI, query) && !(seeksSnapshots(query) && matches(x.Address(), query))
+	})
 	return exports{list[:min(len(list), exportsShown)], len(list)}
 }

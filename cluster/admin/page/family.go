@@ -8,6 +8,7 @@ import (
 
 	"github.com/sheepdog-go/sheepdog/cluster/admin"
 	"github.com/sheepdog-go/sheepdog/cluster/admin/traffic"
+	"github.com/sheepdog-go/sheepdog/cluster/manage"
 	"github.com/sheepdog-go/sheepdog/cluster/state"
 )
 
@@ -18,6 +19,7 @@ const (
 	snapshotsFound  = 1000 // of the VDI whose name is the query
 	attributesShown = 10   // of each VDI, except the one whose name is the query
 	trashShown      = 20
+	locksShown      = 10 // of each VDI
 )
 
 // family is one page of VDIs. In the order by name, each clone stands beneath the VDI that it was
@@ -36,7 +38,11 @@ type branch struct {
 	Load   traffic.Load
 	Clones []*branch
 	Sought bool // its name is the query
-	Acts   bool // the viewer may change it
+	// Found are the snapshots that match the query, which it repeats in FoundBy.
+	Found   []admin.Snapshot
+	FoundBy string
+	Locks   []string // its clients
+	Acts    bool     // the viewer may change it
 	// Protection is the age of its backup or mirror, in a list that is ordered by it.
 	Protection     string
 	MoreAttributes int // that are left out
@@ -45,6 +51,9 @@ type branch struct {
 
 func newBranch(v *admin.VDI, load traffic.Load, query string, viewer admin.Viewer) *branch {
 	b := &branch{VDI: *v, Load: load, Sought: v.Name == query, Acts: viewer.Operates}
+	if b.Found = foundSnapshots(v, query); b.Found != nil {
+		b.FoundBy = query
+	}
 	if !viewer.Operates {
 		b.Attributes = nil // the API hides them from readers
 	}
@@ -93,6 +102,33 @@ func newFamily(all []admin.VDI, loads map[string]traffic.Load, ranks map[string]
 	return f
 }
 
+// addLocks gives the branches and their clones the result of locksOf.
+func addLocks(branches []*branch, locks map[string][]string) {
+	for _, b := range branches {
+		b.Locks = locks[b.Name]
+		addLocks(b.Clones, locks)
+	}
+}
+
+// locksOf describes the clients of each VDI and its snapshots, writers first.
+func locksOf(m *state.Map, names manage.Labels) map[string][]string {
+	all, lines := manage.LocksOf(m), map[string][]string{}
+	for _, readOnly := range []bool{false, true} {
+		for _, l := range all {
+			if l.ReadOnly != readOnly || l.Deleted {
+				continue
+			}
+			if n := len(lines[l.Name]); n < locksShown {
+				l.Owner = names.Spell(l.Owner)
+				lines[l.Name] = append(lines[l.Name], l.Text())
+			} else if n == locksShown {
+				lines[l.Name] = append(lines[l.Name], "and more: see `sheep vdi lock list`")
+			}
+		}
+	}
+	return lines
+}
+
 // turn is a link to another page.
 type turn struct {
 	Title string
@@ -131,8 +167,15 @@ func (b *branch) Older() int {
 	if b.Sought {
 		return max(0, len(b.Snapshots)-snapshotsFound)
 	}
-	return max(0, len(b.Snapshots)-snapshotsShown)
+	return max(0, len(b.listed())-snapshotsShown)
+}
+
+func (b *branch) listed() []admin.Snapshot {
+	if b.Found != nil {
+		return b.Found
+	}
+	return b.Snapshots
 }
 
 // Newest are the snapshots to show.
-func (b *branch) Newest() []admin.Snapshot { return b.Snapshots[b.Older():] }
+func (b *branch) Newest() []admin.Snapshot { return b.listed()[b.Older():] }

@@ -11,10 +11,9 @@ import (
 
 // forms is what the dialogs in files/vdis.js need to know about the cluster.
 type forms struct {
-	Copies    string // of a new VDI
-	Classes   string // of drives, separated by spaces; "" if there is no choice
-	TrashTime string // "" if there is no trash
-	Settings  []setting
+	Copies   string // of a new VDI
+	Classes  string // of drives, separated by spaces; "" if there is no choice
+	Settings []setting
 }
 
 // setting is a setting of VDIs.
@@ -28,9 +27,6 @@ func newForms(m *state.Map) *forms {
 	f := &forms{Copies: manage.EncodingOf(pool.Code).Short(pool.Copies)}
 	if classes := m.Classes(); len(classes) > 1 {
 		f.Classes = strings.Join(classes, " ")
-	}
-	if m.Settings.TrashTime > 0 {
-		f.TrashTime = span(m.Settings.TrashTime)
 	}
 	for _, s := range state.DiskSettings {
 		f.Settings = append(f.Settings, setting{s.Key, s.Help})
@@ -49,9 +45,14 @@ type trashItem struct {
 	Title, What, Left string
 }
 
+// trashedMatches is snapshotMatches for a part of the item with this name.
+func trashedMatches(name string, v *state.VDI, query string) bool {
+	return v.SnapID != 0 && snapshotMatches(name, manage.SnapshotOf(v), query)
+}
+
 func newTrash(m *state.Map, query string) (t trash) {
 	for _, it := range slices.Backward(m.Trash()) {
-		if !matches(it.Name, query) {
+		if !matches(it.Name, query) && !slices.ContainsFunc(it.VDIs, func(v *state.VDI) bool { return trashedMatches(it.Name, v, query) }) {
 			continue
 		}
 		if t.Found++; t.Found > trashShown {

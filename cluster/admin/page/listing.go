@@ -2,6 +2,7 @@ package page
 
 import (
 	"cmp"
+	"fmt"
 	"net/url"
 	"slices"
 	"strconv"
@@ -12,7 +13,7 @@ import (
 
 // listing is the viewer's choice of VDIs. It is kept in the page's address.
 type listing struct {
-	Query  string // a part of the name
+	Query  string // a part of the name, or of NAME:SNAPSHOT if it has the colon
 	Order  string // a key of orders; "": by name, as a tree
 	Health string // one of healths; "": any
 	Page   int    // from 1
@@ -52,7 +53,29 @@ func (l listing) Link(page int) string {
 
 func (l listing) has(v *admin.VDI) bool {
 	health := string(v.Health)
-	return matches(v.Name, l.Query) && (l.Health == "" || l.Health == health || l.Health == unwell && health != "" && health != "healthy")
+	return found(v, l.Query) && (l.Health == "" || l.Health == health || l.Health == unwell && health != "" && health != "healthy")
+}
+
+// found reports whether the query matches a VDI or one of its snapshots.
+func found(v *admin.VDI, query string) bool {
+	return matches(v.Name, query) || len(foundSnapshots(v, query)) > 0
+}
+
+// seeksSnapshots needs the colon, because the tags that rules give would match most numbers.
+func seeksSnapshots(query string) bool { return strings.Contains(query, ":") }
+
+func foundSnapshots(v *admin.VDI, query string) (list []admin.Snapshot) {
+	for _, s := range v.Snapshots {
+		if snapshotMatches(v.Name, s, query) {
+			list = append(list, s)
+		}
+	}
+	return list
+}
+
+// snapshotMatches finds a snapshot by its tag or its number.
+func snapshotMatches(name string, s admin.Snapshot, query string) bool {
+	return seeksSnapshots(query) && (matches(name+":"+s.Tag, query) || query == fmt.Sprint(name, ":", s.ID))
 }
 
 func matches(name, query string) bool {

@@ -5,6 +5,9 @@
 // page again every two seconds and change only what differs. For a button they open a dialog and
 // call the public API, which checks the rights and writes the audit log: this package changes
 // nothing itself. All links are relative, so a proxy can serve the page under any path.
+//
+// The dialogs get their consequences from the API, so they say what the commands say. An element of
+// the class "live" states health or gives advice, and is hidden while the page is not up to date.
 package page
 
 import (

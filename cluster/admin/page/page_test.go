@@ -43,7 +43,7 @@ func TestPageFollowsTheCluster(t *testing.T) {
 	}
 	cluster.Apply(&state.Command{CreateVDI: &state.CreateVDI{Name: "<i>", Size: 1 << 30}})
 	cluster.Apply(&state.Command{CloseVDI: &state.CloseVDI{Name: "<i>", Tag: "<i>"}})
-	page := await(t, url+"?q=%3Ci%3E", "The cluster is healthy", "&lt;i&gt;:&lt;i&gt;", "1.0 GB", "safe to restart", ">healthy<")
+	page := await(t, url+"?q=%3Ci%3E", "The cluster is healthy", "&lt;i&gt;:&lt;i&gt;", "1.0 GB", "sheep node ok-to-stop ", ">healthy<")
 	if strings.Contains(page, "<i>") || strings.Contains(page, "Do not stop") {
 		t.Error(page)
 	}
@@ -188,6 +188,27 @@ func TestTheExactNameIsFoundAmongMany(t *testing.T) {
 	many = append(many, admin.VDI{Name: "vm", Snapshots: make([]admin.Snapshot, 50)})
 	if first := newFamily(many, nil, nil, listing{Query: "vm"}, admin.Viewer{}).Roots[0]; first.Name != "vm" || len(first.Newest()) != 50 {
 		t.Errorf("%s with %d snapshots", first.Name, len(first.Newest()))
+	}
+}
+
+func TestSnapshotsAreFound(t *testing.T) {
+	base := admin.VDI{Name: "base", Snapshots: []admin.Snapshot{{ID: 1, Tag: "golden"}}}
+	for id := range uint32(2 * snapshotsShown) {
+		base.Snapshots = append(base.Snapshots, admin.Snapshot{ID: id + 2, Tag: fmt.Sprint("auto-", id)})
+	}
+	all := []admin.VDI{base, {Name: "golden"}}
+	for query, want := range map[string]string{"base:golden": "base [1]", ":GOLD": "base [1]", "base:3": "base [3]", "golden": "golden []", "base:none": "", "19": ""} {
+		got := ""
+		for _, b := range newFamily(all, nil, nil, listing{Query: query}, admin.Viewer{}).Roots {
+			var ids []uint32
+			for _, s := range b.Newest() {
+				ids = append(ids, s.ID)
+			}
+			got += fmt.Sprint(b.Name, " ", ids)
+		}
+		if got != want {
+			t.Errorf("%s finds %q, not %q", query, got, want)
+		}
 	}
 }
 

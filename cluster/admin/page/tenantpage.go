@@ -34,6 +34,7 @@ type term struct{ Title, Text string }
 type tenantVDI struct {
 	admin.VDI
 	Rule, Limits string
+	Locks        []string
 }
 
 // newTenantView takes an Overview whose map is the tenant's view.
@@ -51,12 +52,13 @@ func newTenantView(o *admin.Overview, query string, viewer admin.Viewer) *tenant
 	}
 	v.Terms = slices.DeleteFunc([]term{{"Ceilings for each VDI", manage.TermsText(t.Ceilings)}, {"Defaults for new VDIs", manage.TermsText(t.Defaults)},
 		{"Settings that you may change, besides I/O limits", strings.Join(t.MaySet, ", ")}}, func(x term) bool { return x.Text == "" })
+	locks := locksOf(o.Map, nil)
 	for _, d := range o.VDIs() {
-		if state.TenantOf(d.Name) != t.Name || !strings.Contains(strings.ToLower(d.Name), strings.ToLower(query)) {
+		if state.TenantOf(d.Name) != t.Name || !found(&d, query) {
 			continue
 		}
 		if v.Found++; v.Found <= tenantVDIsShown {
-			v.VDIs = append(v.VDIs, tenantVDI{d, d.Settings[state.SnapshotsSetting], limitsText(o.Map, d.Name)})
+			v.VDIs = append(v.VDIs, tenantVDI{d, d.Settings[state.SnapshotsSetting], limitsText(o.Map, d.Name), locks[d.Name]})
 		}
 	}
 	return v

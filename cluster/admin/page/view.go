@@ -3,12 +3,14 @@ package page
 import (
 	"cmp"
 	"slices"
+	"strings"
 
 	"github.com/sheepdog-go/sheepdog/cluster/admin"
 	"github.com/sheepdog-go/sheepdog/cluster/admin/traffic"
 	"github.com/sheepdog-go/sheepdog/cluster/events"
 	"github.com/sheepdog-go/sheepdog/cluster/health"
 	"github.com/sheepdog-go/sheepdog/cluster/manage"
+	"github.com/sheepdog-go/sheepdog/cluster/state"
 )
 
 // eventsShown is how many events the page lists before it folds the rest away.
@@ -44,10 +46,13 @@ type card struct {
 	Drives    []drive
 	Acts      bool   // the viewer may drain it
 	Maintains bool   // the cluster has maintenance
+	Advises   bool   // the map is current, so the advice that follows from it holds
 	Word      string // its state
 	Tone      tone
 	Resync    admin.Progress
 	Needed    string
+	Drain     string // how far it is, and what its removal costs
+	DrainTone tone
 	Open      int // VDIs that its own clients use
 }
 
@@ -70,6 +75,7 @@ func newView(o *admin.Overview, wanted listing, viewer admin.Viewer) *view {
 	v := &view{Overview: o, Verdict: all[0], Also: all[1:],
 		Family: newFamily(o.VDIs(), o.Traffic, ranks, wanted, viewer), Recent: log[:shown], Past: log[shown:],
 		Viewer: viewer, Trash: newTrash(o.Map, wanted.Query), Exports: newExports(o.Map, wanted.Query), Tenants: newTenants(o.Map)}
+	addLocks(v.Family.Roots, locksOf(o.Map, o.Status.Names))
 	if viewer.Operates && o.Map.Formatted() {
 		v.Forms = newForms(o.Map)
 		for _, s := range all {
@@ -85,7 +91,7 @@ func newView(o *admin.Overview, wanted listing, viewer admin.Viewer) *view {
 	}
 	for _, n := range o.Nodes {
 		c := newCard(o, n)
-		c.Acts, c.Maintains = v.Forms != nil, o.Map.AtLevel(3)
+		c.Acts, c.Maintains, c.Advises = v.Forms != nil, o.Map.AtLevel(3), v.Current()
 		v.Cards = append(v.Cards, c)
 		if n.UUID == o.Self {
 			v.Here = n.Title()
@@ -159,6 +165,9 @@ func (v *view) Current() bool {
 
 func newCard(o *admin.Overview, n admin.Node) card {
 	c := card{Node: &n, Addr: n.Addr(), Word: n.State, Tone: busy, Resync: o.Resync[n.ID], Needed: o.Needed[n.ID]}
+	if n.Removal != nil {
+		c.Drain, c.DrainTone = drainOf(o.Map, n)
+	}
 	if n.Self != nil {
 		for _, d := range n.Self.Disks {
 			c.Drives = append(c.Drives, drive{d, slices.ContainsFunc(n.Self.SlowDrives, func(s manage.SlowDrive) bool { return s.Path == d.Path })})
@@ -190,6 +199,20 @@ func newCard(o *admin.Overview, n admin.Node) card {
 	}
 	return c
 }
+
+// drainOf says what `sheep node list` and `sheep node drain` say of a node that is being drained.
+func drainOf(m *state.Map, n admin.Node) (string, tone) {
+	d := manage.Drain{Removal: *n.Removal, Blocked: n.Blocked}
+	outlook := strings.TrimSuffix(d.Outlook(m.NodeName), ": "+d.Cost()) // the note has the cost
+	text := "Draining: " + cmp.Or(outlook, "empty, can be removed") + "." + d.CostNote()
+	if d.Cost() != "" || d.Blocked != "" {
+		return text, warn
+	}
+	return text, busy
+}
+
+// StopCheck is the command that tells whether the node can stop. Unlike the page, it tests drives.
+func (c card) StopCheck() string { return "sheep node ok-to-stop " + state.Quote(c.Ref()) }
 
 // Tone is how urgent the drive's state is.
 func (d drive) Tone() tone {

@@ -51,28 +51,92 @@ export class Refusal extends Error {
  */
 export function route(parts, ...values) {
   if (values.some((value) => /^\.{0,2}$/.test(value))) {
-    throw new Error("A browser cannot address this name: use the command sheep.");
+    throw new Error("A browser cannot address this name. Change it with `sheep vdi rename`, or use `sheep vdi delete`.");
   }
   return String.raw(parts, ...values.map(encodeURIComponent));
 }
 
+/** How many milliseconds the node may take for an answer that needs no work. */
+export const patience = 10000;
+
+/**
+ * Fetches a text, and gives up after `patience`.
+ * @param {string} url
+ * @param {Record<string, string>} [headers]
+ * @returns {Promise<{ok: boolean, text: string} | null>} null if the node does not answer
+ */
+export async function fetchSoon(url, headers) {
+  const abort = new AbortController();
+  const deadline = setTimeout(() => abort.abort(), patience);
+  try {
+    const answer = await fetch(url, { headers, signal: abort.signal, cache: "no-store" });
+    return { ok: answer.ok, text: await answer.text() };
+  } catch {
+    return null;
+  } finally {
+    clearTimeout(deadline);
+  }
+}
+
+const probePause = 2000; // milliseconds
+
+/**
+ * Aborts a request once the node stops answering others. A fixed limit would break off work that
+ * takes long, such as shrinking.
+ * @param {AbortController} request its owner aborts it when it has ended
+ * @returns {Promise<void>}
+ */
+async function watch(request) {
+  do await new Promise((resume) => setTimeout(resume, probePause));
+  while (!request.signal.aborted && (await fetchSoon(new URL("page/icon.svg", base).href))?.ok);
+  request.abort();
+}
+
+/**
+ * @typedef {object} Options
+ * @property {object} [body]
+ * @property {boolean} [force]
+ * @property {string} [token]
+ * @property {boolean} [harmless] the request changes nothing, although it is no GET
+ * @property {(text: string) => void} [warn] gets the warnings of a route that can stream its answer
+ *
+ * @typedef {[method: string, path: string, options?: Options]} Request the path is below /v1/
+ */
+
 /**
  * Sends a request, and returns the JSON of its answer.
- * @param {string} method
- * @param {string} path below /v1/
- * @param {{body?: object, force?: boolean, token?: string}} [options]
+ * @param {Request} request
  * @returns {Promise<any>}
  */
-export async function call(method, path, options = {}) {
-  const { body, force, token = session() } = options;
+export async function call(...request) {
+  const [method, path, options = {}] = request;
+  const { body, force, token = session(), harmless = method === "GET", warn } = options;
   const url = new URL("v1/" + path, base);
   if (force) url.searchParams.set("force", "1");
+  if (warn) url.searchParams.set("progress", "1");
+  const abort = new AbortController();
+  watch(abort);
   const headers = authorization(token);
-  const answer = await fetch(url.href, { method, headers, body: JSON.stringify(body) }).catch(() => null);
-  const result = await answer?.json().catch(() => null);
-  if (!answer || !result && answer.ok) {
-    throw new Error("The node did not answer. Check whether the change was made before you repeat it.");
-  }
-  if (!answer.ok) throw new Refusal(result?.code ?? "", result?.error ?? `The answer has status ${answer.status}.`);
-  return result;
+  const answer = await fetch(url.href, { method, headers, body: JSON.stringify(body), signal: abort.signal }).catch(() => null);
+  const lines = await answer?.text().then((text) => text.trim().split("\n").map((line) => JSON.parse(line))).catch(() => null);
+  abort.abort();
+  const last = lines?.at(-1);
+  if (answer && !answer.ok) throw new Refusal(last?.code ?? "", last?.error ?? `The answer has status ${answer.status}.`);
+  for (const line of lines ?? []) if (line.warning) warn?.(line.warning.text);
+  if (warn && last?.error) throw new Refusal(last.error.code, last.error.error);
+  const result = warn ? last?.result : last;
+  if (result) return result;
+  throw new Error("The node did not answer." + (harmless ? "" : " Check whether the change was made before you repeat it."));
+}
+
+/** @typedef {{text: string, warnings?: string[]}} Preview */
+
+/**
+ * Returns what the command sheep would say about a request, and changes nothing.
+ * @param {Request} request
+ * @returns {Promise<Preview>}
+ */
+export function preview(...request) {
+  const [method, path, options] = request;
+  return call("POST", "preview", { ...options, body: { method, path: "/v1/" + path, body: options?.body }, harmless: true });
 }

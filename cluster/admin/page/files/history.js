@@ -2,8 +2,8 @@
 // chooses the snapshot for a clone or a rollback.
 
 import { call, route } from "./api.js";
-import { ask, element, field, input, show } from "./dialog.js";
-import { fateOf, formatSize, vdiActions } from "./vdis.js";
+import { askWithPreview, element, field, input, show } from "./dialog.js";
+import { formatSize, vdiActions } from "./vdis.js";
 
 /**
  * @typedef {object} Step
@@ -31,18 +31,11 @@ const describe = (step) =>
 function rollBack(name, step) {
   const others = step.tag ? step.vdis.slice(1) : []; // their snapshots have other numbers
   const together = input({ type: "checkbox", checked: others.length > 0 });
-  ask({
-    title: `Roll ${name} back`,
-    text: `It gets its contents of ${timeOf(step)}. ` + fateOf("What was written since its last snapshot"),
-    fields: others.length ? [field(`Also roll back ${others.join(", ")}`, together)] : [],
-    confirm: name,
-    submit: "Roll back",
-    async run() {
-      const vdis = together.checked ? step.vdis : [name];
-      await call("POST", "rollback", { body: { vdis, snapshot: together.checked ? step.tag : String(step.id) } });
-      return `Rolled ${vdis.join(", ")} back to ${timeOf(step)}.`;
-    },
-  });
+  const fields = others.length ? [field(`Also roll back ${others.join(", ")}`, together)] : [];
+  const vdis = () => (together.checked ? step.vdis : [name]);
+  askWithPreview({ title: `Roll ${name} back`, fields, confirm: name, submit: "Roll back" },
+    () => ["POST", "rollback", { body: { vdis: vdis(), snapshot: together.checked ? step.tag : String(step.id) } }],
+    () => `Rolled ${vdis().join(", ")} back to ${timeOf(step)}.`);
 }
 
 /**

@@ -1,7 +1,7 @@
 // The actions on nodes and the cluster. Each gets the data attributes of its button.
 
-import { call, route } from "./api.js";
-import { ask, element, field, messageOf, notify, show, withCode } from "./dialog.js";
+import { call, preview, route } from "./api.js";
+import { ask, askWithPreview, element, field, messageOf, notify, show, withCode } from "./dialog.js";
 
 /**
  * @typedef {{severity: string, text: string, next: string}} Finding
@@ -23,20 +23,16 @@ function checkRow({ name, severity, summary, findings = [] }) {
 
 /** @type {Record<string, import("./vdis.js").Action>} */
 export const nodeActions = {
-  async maintenance({ node, name }) {
-    /** @type {{guests?: {vdi: string}[]}} */
-    const { guests } = await call("GET", route`nodes/${node}/ok-to-stop`);
-    const vdis = [...new Set(guests?.map((guest) => guest.vdi))];
+  maintenance({ node, name }) {
     const hours = element("select", {}, ...[1, 4, 12, 24].map((n) => new Option(n === 1 ? "1 hour" : `${n} hours`, String(n))));
-    const more = vdis.length > 10 ? ` and ${vdis.length - 10} more` : "";
     ask({
       title: `Start maintenance of ${name}`,
-      text: "Other nodes take over its work, so that it can be stopped. " +
-        (vdis.length ? `The guests of these VDIs depend on its machine: ${vdis.slice(0, 10).join(", ")}${more}.` : "No guest depends on its machine."),
+      preview: () => preview("PUT", route`nodes/${node}/maintenance`),
       fields: [field("For at most", hours, "Its copies are not rebuilt elsewhere during this time.")],
       submit: "Start maintenance",
-      async run(force) {
-        await call("PUT", route`nodes/${node}/maintenance`, { body: { seconds: 3600 * Number(hours.value) }, force });
+      async run(force, warn) {
+        const check = await call("PUT", route`nodes/${node}/maintenance`, { body: { seconds: 3600 * Number(hours.value) }, warn, force });
+        if (!check.ok) warn(`Guests will wait while it is stopped: ${check.reasons.join("; ")}.`);
         return `${name} is in maintenance.`;
       },
     });
@@ -48,15 +44,9 @@ export const nodeActions = {
   },
 
   drain({ node, name }) {
-    ask({
-      title: `Drain ${name}`,
-      text: "Its data moves to the other nodes while guests run, so that it can be removed. You can cancel this at any time.",
-      submit: "Drain",
-      async run() {
-        await call("POST", route`nodes/${node}/drain`);
-        return `${name} is draining.`;
-      },
-    });
+    askWithPreview({ title: `Drain ${name}`, submit: "Drain" },
+      () => ["POST", route`nodes/${node}/drain`],
+      () => `${name} is draining.`);
   },
 
   async cancelDrain({ node, name }) {
@@ -73,7 +63,7 @@ export const nodeActions = {
     status.setAttribute("role", "status");
     try {
       /** @type {{ok: boolean, checks: Check[]}} */
-      const report = await call("POST", "doctor");
+      const report = await call("POST", "doctor", { harmless: true });
       status.textContent = report.ok ? "Nothing needs your attention." : "Some things need your attention.";
       list.append(...report.checks.map(checkRow));
     } catch (error) {

@@ -1,7 +1,7 @@
 // Keeps the page up to date, signs users in and out, and runs the actions of its buttons.
 
-import { authorization, base, call, keepSession, session } from "./api.js";
-import { ask, byId, field, input, messageOf, notify, withCode } from "./dialog.js";
+import { authorization, base, call, fetchSoon, keepSession, patience, session } from "./api.js";
+import { ask, byId, element, field, input, messageOf, notify, withCode } from "./dialog.js";
 import { findingActions } from "./findings.js";
 import { historyActions } from "./history.js";
 import { nodeActions } from "./nodes.js";
@@ -9,30 +9,21 @@ import { patch } from "./patch.js";
 import { vdiActions } from "./vdis.js";
 
 const period = 2000; // milliseconds between two updates
-const patience = 10000; // for one answer
 
 let paused = false;
 let timer = 0;
 let latest = 0; // number of the newest request; older answers are dropped
 let updated = new Date();
+let answers = true; // the node has answered the last request
 
 /** @type {() => boolean} */
 const signedOut = () => document.getElementById("sign-in") !== null;
 
 /** @returns {Promise<Document | null>} the page as it is now, or the form for signing in */
 async function load() {
-  const abort = new AbortController();
-  const deadline = setTimeout(() => abort.abort(), patience);
-  try {
-    const headers = { Accept: "text/html", ...authorization(session()) };
-    const answer = await fetch(base + location.search, { headers, signal: abort.signal });
-    const page = new DOMParser().parseFromString(await answer.text(), "text/html");
-    return page.querySelector("#verdict, #sign-in") ? page : null;
-  } catch {
-    return null;
-  } finally {
-    clearTimeout(deadline);
-  }
+  const answer = await fetchSoon(base + location.search, { Accept: "text/html", ...authorization(session()) });
+  const page = new DOMParser().parseFromString(answer?.text ?? "", "text/html");
+  return page.querySelector("#verdict, #sign-in") ? page : null;
 }
 
 /** @returns {Promise<void>} */
@@ -42,10 +33,17 @@ async function update() {
   const page = await load();
   if (number !== latest) return;
   const offline = byId("offline");
+  answers = page !== null;
   if (page) {
-    for (const id of ["sections", "account", "main", "footer"]) patch(byId(id), page.getElementById(id) ?? byId(id));
+    document.body.classList.remove("stale");
+    for (const id of ["sections", "account", "main", "footer"]) {
+      const fresh = page.getElementById(id);
+      if (fresh) patch(byId(id), fresh);
+    }
+    showListing();
     updated = new Date();
     offline.textContent = "";
+    document.title = page.title;
   } else {
     offline.textContent ||= `This node does not respond. The page shows the state of ${updated.toLocaleString()}. Try another node.`;
   }
@@ -56,9 +54,47 @@ async function update() {
       notify("Your session has ended. Sign in again.", "bad");
     }
   }
-  document.title = page?.title ?? "No answer · Sheepdog";
-  document.body.classList.toggle("stale", !page || paused);
+  forgetIfStale();
   schedule(period);
+}
+
+/** @returns {string} why the page does not know the cluster's present state; "" if it does */
+function whyStale() {
+  if (paused) return "Updates are paused.";
+  if (!answers) return "This node does not respond.";
+  // After the computer has slept, or the tab was in the background.
+  const old = !document.hidden && Date.now() - updated.getTime() > period + patience;
+  return old ? "The page is waiting for an update." : "";
+}
+
+/** Withdraws what the page says about health, and its advice. The next update brings them back. */
+function forgetIfStale() {
+  const why = whyStale();
+  const verdict = document.getElementById("verdict");
+  if (!why || !verdict?.parentElement) return;
+  const detail = `${why} The figures and lists are from ${updated.toLocaleString()}.`;
+  document.body.classList.add("stale");
+  document.title = "State unknown · Sheepdog";
+  byId("health").className = "warn";
+  document.querySelector("#health > .icon use")?.setAttribute("href", "#warn");
+  const unknown = element("p", { id: "verdict" }, "The state of the cluster is not known.");
+  unknown.setAttribute("role", "status");
+  patch(verdict.parentElement, element("div", {}, unknown, element("p", { className: "detail" }, detail)));
+}
+
+/** Makes the search box and the menus agree with the address, which the Back button changes. */
+function showListing() {
+  const query = new URLSearchParams(location.search);
+  for (const control of document.querySelectorAll("[role=search] [name]")) {
+    if (control instanceof HTMLInputElement) {
+      const text = query.get(control.name) ?? "";
+      if (control.value !== text) control.value = text;
+    } else if (control instanceof HTMLSelectElement) {
+      const wanted = query.get(control.name) ?? (control.name === "order" ? query.get("oldest") : "");
+      const index = Math.max(0, [...control.options].findIndex((option) => option.value === wanted));
+      if (control.selectedIndex !== index) control.selectedIndex = index;
+    }
+  }
 }
 
 /** @param {number} delay in milliseconds */
@@ -94,6 +130,7 @@ async function signIn(token) {
   if (!/^[!-~]+$/.test(token.trim())) throw new Error("This is not a token: `sheep access token create` prints one.");
   const { key, user } = await call("POST", "session", { token: token.trim() });
   keepSession(key);
+  byId("notices").replaceChildren();
   return `Signed in as ${user}.`;
 }
 
@@ -119,20 +156,25 @@ const actions = {
   },
 };
 
-let acting = false; // a second click must not start an action again
+/** @type {Set<string>} the actions that wait for the node; a second click must not start one again */
+const acting = new Set();
 document.addEventListener("click", async ({ target }) => {
   const button = target instanceof Element && target.closest("[data-action]");
-  if (!(button instanceof HTMLElement) || acting) return;
+  if (!(button instanceof HTMLElement)) return;
   const data = /** @type {Record<string, string>} */ ({ ...button.parentElement?.dataset, ...button.dataset });
-  acting = true;
+  const key = JSON.stringify(data);
+  if (acting.has(key)) return;
+  const subject = data.name ?? data.code;
+  const title = button.textContent + (subject ? ` (${subject})` : "");
+  acting.add(key);
   document.body.classList.add("waiting");
   try {
     await actions[data.action](data);
   } catch (error) {
-    notify(messageOf(error), "bad");
+    notify(`${title}: ${messageOf(error)}`, "bad");
   }
-  acting = false;
-  document.body.classList.remove("waiting");
+  acting.delete(key);
+  document.body.classList.toggle("waiting", acting.size > 0);
   update();
 });
 
@@ -164,12 +206,14 @@ byId("pause").addEventListener("click", () => {
   paused = !paused;
   latest++;
   byId("pause").textContent = paused ? "Resume updates" : "Pause updates";
-  document.body.classList.add("stale");
+  forgetIfStale();
   schedule(0);
 });
 
 document.addEventListener("sheepdog:changed", update);
-document.addEventListener("visibilitychange", () => schedule(0));
+document.addEventListener("visibilitychange", () => (forgetIfStale(), schedule(0)));
+window.addEventListener("popstate", update);
+setInterval(forgetIfStale, period / 2);
 window.addEventListener("storage", update); // another tab has signed in or out
 document.body.classList.add("scripted");
 schedule(session() ? 0 : period);

@@ -1,18 +1,20 @@
 // The actions on VDIs, snapshots and the trash. Each gets the data attributes of its button and of
 // the button's parent.
 
-import { call, route } from "./api.js";
-import { ask, byId, element, field, input } from "./dialog.js";
+import { call, Refusal, route } from "./api.js";
+import { ask, askWithPreview, byId, element, field, input } from "./dialog.js";
 
 /** @typedef {(data: Record<string, string>) => void | Promise<void>} Action */
 
 const units = "KMGTP";
 
-/** @type {(text: string) => number} bytes, with units as the command sheep takes them */
+/** @type {(text: string) => number} bytes; the unit is required, and the node checks the range */
 function parseSize(text) {
-  const match = /^(\d+(?:\.\d+)?) *(?:([KMGTP])(?:i?B)?|B)?$/i.exec(text.trim());
-  const bytes = match ? Math.round(Number(match[1]) * 1024 ** (match[2] ? units.indexOf(match[2].toUpperCase()) + 1 : 0)) : 0;
-  if (bytes < 1 || !Number.isSafeInteger(bytes)) throw new Error("Give the size with a unit, such as 512M, 20G or 1.5T.");
+  const [, number, unit] = /^(\d+(?:\.\d+)?) *([KMGTP](?:i?B)?|B)?$/i.exec(text.trim()) ?? [];
+  if (!number) throw new Error("Give the size as a number with a unit, such as 512M, 20G or 1.5T.");
+  if (!unit) throw new Error(`Which unit does ${number} have? Write ${number}M for megabytes, or ${number}G for gigabytes.`);
+  const bytes = Math.round(Number(number) * 1024 ** (units.indexOf(unit[0].toUpperCase()) + 1));
+  if (bytes >= 2 ** 63) throw new Error("This size is too large.");
   return bytes;
 }
 
@@ -25,22 +27,23 @@ export function formatSize(bytes) {
 const sizeHint = "Such as 512M, 20G or 1.5T. Space is used only as it is written.";
 const nameHint = "Without spaces, / and :";
 
-/** @type {(what: string) => string} says what becomes of data that an action removes */
-export function fateOf(what) {
-  const time = byId("vdis").dataset.trashTime;
-  return time ? `${what} will stay in the trash for ${time}, unless space runs short.` : `${what} will be lost: this cluster has no trash.`;
-}
-
-/** @type {(name: string, size: number, before: number) => void} */
-function shrink(name, size, before) {
+/** @type {(name: string, size: number) => void} */
+function shrink(name, size) {
+  /** @type {import("./api.js").Options} */
+  const options = { body: { size } };
   ask({
     title: `Shrink ${name}`,
-    text: `It shrinks from ${formatSize(before)} to ${formatSize(size)}. The data beyond that is lost, and does not go to the trash.`,
+    async preview() {
+      // Without force, this route stops at its question.
+      const question = await call("POST", route`vdis/${name}/shrink`, { ...options, harmless: true }).catch((error) => error);
+      if (question instanceof Refusal && question.code === "unconfirmed") return { text: question.message };
+      throw question;
+    },
     confirm: name,
     submit: "Shrink",
-    async run() {
-      await call("POST", route`vdis/${name}/shrink`, { body: { size }, force: true });
-      return `${name} now has ${formatSize(size)}.`;
+    async run(_, warn) {
+      const vdi = await call("POST", route`vdis/${name}/shrink`, { ...options, force: true, warn });
+      return `${name} now has ${formatSize(vdi.size)}.`;
     },
   });
 }
@@ -69,11 +72,11 @@ export const vdiActions = {
       fields: [field("Name", name, nameHint), field("Size", size, sizeHint), field("Copies", copies, "A number, or an erasure code such as 4:2."),
         field("Compression", compress), ...(classes ? [field("Drive class", drives)] : [])],
       submit: "Create",
-      async run() {
+      async run(_, warn) {
         const body = { name: name.value.trim(), size: parseSize(size.value), copies: Number(copies.value) || undefined, class: drives.value || undefined,
           code: copies.value.includes(":") ? copies.value : undefined, compress: compress.value ? compress.value === "true" : undefined };
-        await call("POST", "vdis", { body });
-        return `Created ${body.name} with ${formatSize(body.size)}.`;
+        const vdi = await call("POST", "vdis", { body, warn });
+        return `Created ${vdi.name} with ${formatSize(vdi.size)}.`;
       },
     });
   },
@@ -88,11 +91,11 @@ export const vdiActions = {
       async run() {
         const bytes = parseSize(size.value);
         if (bytes < Number(now)) {
-          setTimeout(() => shrink(name, bytes, Number(now))); // after this dialog has closed
+          setTimeout(() => shrink(name, bytes)); // after this dialog has closed
           return "";
         }
-        await call("POST", route`vdis/${name}/resize`, { body: { size: bytes } });
-        return `${name} now has ${formatSize(bytes)}.`;
+        const vdi = await call("POST", route`vdis/${name}/resize`, { body: { size: bytes } });
+        return `${name} now has ${formatSize(vdi.size)}.`;
       },
     });
   },
@@ -135,17 +138,10 @@ export const vdiActions = {
 
   delete({ name, snapshots }) {
     const all = input({ type: "checkbox" });
-    ask({
-      title: `Delete ${name}`,
-      text: fateOf("Its data"),
-      fields: snapshots === "0" ? [] : [field(snapshots === "1" ? "Also delete its snapshot" : `Also delete its ${snapshots} snapshots`, all)],
-      confirm: name,
-      submit: "Delete",
-      async run() {
-        await call("DELETE", route`vdis/${name}` + (all.checked ? "?withSnapshots=1" : ""));
-        return `Deleted ${name}.`;
-      },
-    });
+    const fields = snapshots === "0" ? [] : [field("Also delete its snapshots", all)];
+    askWithPreview({ title: `Delete ${name}`, fields, confirm: name, submit: "Delete" },
+      () => ["DELETE", route`vdis/${name}` + (all.checked ? "?withSnapshots=1" : "")],
+      () => `Deleted ${name}.`);
   },
 
   clone({ name, snapshot, label }) {
@@ -155,37 +151,23 @@ export const vdiActions = {
       text: "The clone is ready at once, and shares the snapshot's data until it is written.",
       fields: [field("Name of the clone", to, nameHint)],
       submit: "Clone",
-      async run() {
-        const clone = await call("POST", "vdis", { body: { name: to.value.trim(), from: `${name}:${snapshot}` } });
+      async run(_, warn) {
+        const clone = await call("POST", "vdis", { body: { name: to.value.trim(), from: `${name}:${snapshot}` }, warn });
         return `Created ${clone.name} from ${label}.`;
       },
     });
   },
 
   rollBack({ name, snapshot, label }) {
-    ask({
-      title: `Roll ${name} back`,
-      text: `It gets the contents of ${label}. ` + fateOf("What was written since then"),
-      confirm: name,
-      submit: "Roll back",
-      async run() {
-        await call("POST", route`vdis/${name}/snapshots/${snapshot}/rollback`);
-        return `Rolled ${name} back to ${label}.`;
-      },
-    });
+    askWithPreview({ title: `Roll ${name} back to ${label}`, confirm: name, submit: "Roll back" },
+      () => ["POST", route`vdis/${name}/snapshots/${snapshot}/rollback`],
+      () => `Rolled ${name} back to ${label}.`);
   },
 
   deleteSnapshot({ name, snapshot, label }) {
-    ask({
-      title: `Delete the snapshot ${label}`,
-      text: "The VDI and its clones keep their data. " + fateOf("The snapshot"),
-      confirm: name,
-      submit: "Delete snapshot",
-      async run() {
-        await call("DELETE", route`vdis/${name}/snapshots/${snapshot}`);
-        return `Deleted ${label}.`;
-      },
-    });
+    askWithPreview({ title: `Delete the snapshot ${label}`, confirm: name, submit: "Delete snapshot" },
+      () => ["DELETE", route`vdis/${name}/snapshots/${snapshot}`],
+      () => `Deleted ${label}.`);
   },
 
   undelete({ name, item, kind, label }) {
@@ -195,24 +177,17 @@ export const vdiActions = {
       text: { snapshot: "The snapshots return to their VDI.", rollback: "What the rollback replaced becomes a VDI of its own." }[kind] ?? "It returns with its settings.",
       fields: kind === "snapshot" ? [] : [field("Name", as, nameHint)],
       submit: "Undelete",
-      async run(force) {
+      async run(force, warn) {
         const body = { id: Number(item), as: kind === "snapshot" || as.value.trim() === name ? undefined : as.value.trim() };
-        const vdi = await call("POST", route`vdis/${name}/undelete`, { body, force });
+        const vdi = await call("POST", route`vdis/${name}/undelete`, { body, warn, force });
         return kind === "snapshot" ? `The snapshots of ${vdi.name} are back.` : `${vdi.name} is back.`;
       },
     });
   },
 
   purge({ name, item, label }) {
-    ask({
-      title: `Destroy ${label} in the trash`,
-      text: "This frees its space, and cannot be undone.",
-      confirm: name,
-      submit: "Destroy",
-      async run() {
-        await call("DELETE", route`trash/${item}?vdi=${name}`);
-        return `Destroyed ${label} in the trash.`;
-      },
-    });
+    askWithPreview({ title: `Destroy ${label} in the trash`, confirm: name, submit: "Destroy" },
+      () => ["DELETE", route`trash/${item}?` + new URLSearchParams({ vdi: name })],
+      () => `Destroyed ${label} in the trash.`);
   },
 };

@@ -4,7 +4,7 @@
 const assert = require("node:assert/strict");
 const { execFileSync } = require("node:child_process");
 const { readFileSync } = require("node:fs");
-const { screens, browse, checkReadable } = require("./browser");
+const { screens, browse, look, press, submit, confirmed } = require("./browser");
 const [url, dir] = process.argv.slice(2);
 
 // Root is a reader at the node's own address. Under this name it is a stranger like any other.
@@ -32,30 +32,6 @@ const request = (page, method, path, key) => page.evaluate(async ([method, path,
   const answer = await fetch(path, { method, headers: { Authorization: "Bearer " + (key ?? Object.values(localStorage)[0]) } });
   return { status: answer.status, body: await answer.json() };
 }, [method, path, key]);
-
-/** @type {(page: any, what: string) => Promise<void>} */
-async function look(page, what) {
-  await checkReadable(page, what);
-  if (process.env.PICTURES) await page.screenshot({ path: `${process.env.PICTURES}/${what}.png`, fullPage: await page.locator("dialog").count() === 0 });
-}
-
-/** @type {(page: any, group: string, label: string) => Promise<void>} clicks a button of a VDI, a snapshot or a node */
-async function press(page, group, label) {
-  const buttons = page.getByRole("group", { name: "Actions on " + group, exact: true, includeHidden: true });
-  await buttons.evaluate((e) => e.closest("details")?.setAttribute("open", ""));
-  await buttons.getByRole("button", { name: label, exact: true }).click();
-}
-
-/** @type {(page: any, fields: Record<string, string>, label: string, notice?: string) => Promise<void>} */
-async function submit(page, fields, label, notice) {
-  const dialog = page.getByRole("dialog");
-  for (const [field, value] of Object.entries(fields)) await dialog.getByLabel(field, { exact: true }).fill(value);
-  await dialog.getByRole("button", { name: label, exact: true }).click();
-  if (notice) await page.locator("#notices", { hasText: notice }).waitFor();
-}
-
-/** @type {(name: string) => Record<string, string>} */
-const confirmed = (name) => ({ [`Type ${name} to confirm`]: name });
 
 /** @type {(page: any) => Promise<void>} */
 async function manageVDIs(page) {
@@ -156,6 +132,7 @@ async function manageNodes(page) {
   await submit(page, {}, "Start maintenance", "store2 is in maintenance");
   assert.ok(node("store2").maintenance);
   await press(page, "store3", "Maintenance");
+  await page.getByRole("dialog").getByText("Not safe to stop: node store3").waitFor();
   await submit(page, {}, "Start maintenance");
   await page.getByLabel("Continue anyway").waitFor();
   await look(page, "maintenance");

@@ -45,4 +45,28 @@ async function checkReadable(page, name) {
   assert.ok(passes.some((rule) => rule.id === "color-contrast"));
 }
 
-module.exports = { screens, browse, checkReadable };
+/** @type {(page: any, what: string) => Promise<void>} with PICTURES set, it saves a screenshot there */
+async function look(page, what) {
+  await checkReadable(page, what);
+  if (process.env.PICTURES) await page.screenshot({ path: `${process.env.PICTURES}/${what}.png`, fullPage: await page.locator("dialog").count() === 0 });
+}
+
+/** @type {(page: any, group: string, label: string) => Promise<void>} clicks a button of a VDI, a snapshot or a node */
+async function press(page, group, label) {
+  const buttons = page.getByRole("group", { name: "Actions on " + group, exact: true, includeHidden: true });
+  await buttons.evaluate((e) => e.closest("details")?.setAttribute("open", ""));
+  await buttons.getByRole("button", { name: label, exact: true }).click();
+}
+
+/** @type {(page: any, fields: Record<string, string>, label: string, notice?: string) => Promise<void>} */
+async function submit(page, fields, label, notice) {
+  const dialog = page.getByRole("dialog");
+  for (const [field, value] of Object.entries(fields)) await dialog.getByLabel(field, { exact: true }).fill(value);
+  await dialog.getByRole("button", { name: label, exact: true }).click();
+  if (notice) await page.locator("#notices", { hasText: notice }).waitFor();
+}
+
+/** @type {(name: string) => Record<string, string>} */
+const confirmed = (name) => ({ [`Type ${name} to confirm`]: name });
+
+module.exports = { screens, browse, checkReadable, look, press, submit, confirmed };
