@@ -30,15 +30,18 @@ func (d *Device) status(q *request) {
 }
 
 // ask asks for the next stretch. It begins with a whole block. One extent alone of a disk that is
-// written everywhere ends in its first object, so no more than that is looked at first.
+// written everywhere ends in its first object, so no more than that is looked at first. A hole ends
+// in the next object that holds something, so the stretches of one extent grow from one object on.
 func (q *request) ask(b *wire.Batch) {
-	end := q.r.Offset + q.r.Length
+	end, objects := q.r.Offset+q.r.Length, statusObjects
 	if q.r.ReqOne && q.at == q.r.Offset {
-		end = min(end, q.at-q.at%client.ObjectSize+client.ObjectSize)
+		end, objects = min(end, q.at-q.at%client.ObjectSize+client.ObjectSize), 0
+	} else if q.r.ReqOne {
+		objects = min(max(1, 2*q.op.Objects), statusObjects)
 	}
 	q.op.Off = q.at - q.at%client.BlockSize
 	q.op.Len = end - q.op.Off
-	q.op.Objects = statusObjects
+	q.op.Objects = objects
 	q.disk.Submit(&q.op, b)
 }
 

@@ -70,23 +70,24 @@ func (s *Stream) Provision(off, n int64) error {
 
 // EachData calls f for each range that may hold bytes, in order, until an error. All else reads as
 // zeros.
-func (s *Stream) EachData(f func(off, n int64) error) error { return s.EachDataFrom(0, f) }
+func (s *Stream) EachData(f func(off, n int64) error) error { return s.EachDataIn(0, s.Size(), f) }
 
-// EachDataFrom is EachData for what lies from an offset on.
-func (s *Stream) EachDataFrom(from int64, f func(off, n int64) error) error {
-	return s.each(from, func(e wire.Extent) bool { return !client.Hole(e) }, f)
+// EachDataIn is EachData for what lies between two offsets. It asks about no other object.
+func (s *Stream) EachDataIn(from, to int64, f func(off, n int64) error) error {
+	return s.each(from, to, func(e wire.Extent) bool { return !client.Hole(e) }, f)
 }
 
 // EachChange calls f for each range that may differ from the snapshot beneath the disk.
 func (s *Stream) EachChange(f func(off, n int64) error) error {
 	vid := s.d.Vid()
-	return s.each(0, func(e wire.Extent) bool { return e == unknown || e.Vid == vid }, f)
+	return s.each(0, s.Size(), func(e wire.Extent) bool { return e == unknown || e.Vid == vid }, f)
 }
 
-func (s *Stream) each(from int64, wanted func(wire.Extent) bool, f func(off, n int64) error) error {
+func (s *Stream) each(from, to int64, wanted func(wire.Extent) bool, f func(off, n int64) error) error {
 	// Primaries answer only for whole blocks.
-	for at, size := uint64(from-from%client.BlockSize), s.d.Size(); at < size; {
-		op := &client.Op{Kind: wire.KindExtents, Off: at, Len: size - at, Objects: statusObjects}
+	last := min(s.d.Size(), uint64(to+client.BlockSize-1)/client.BlockSize*client.BlockSize)
+	for at := uint64(from - from%client.BlockSize); at < last; {
+		op := &client.Op{Kind: wire.KindExtents, Off: at, Len: last - at, Objects: statusObjects}
 		if err := s.do(op); err != nil {
 			return err
 		}
@@ -96,8 +97,8 @@ func (s *Stream) each(from int64, wanted func(wire.Extent) bool, f func(off, n i
 			if e == unknown { // a primary that said less than it was asked
 				n = end - at
 			}
-			if off := max(int64(at), from); off < int64(at+n) && wanted(e) {
-				if err := f(off, int64(at+n)-off); err != nil {
+			if off, stop := max(int64(at), from), min(int64(at+n), to); off < stop && wanted(e) {
+				if err := f(off, stop-off); err != nil {
 					return err
 				}
 			}

@@ -153,8 +153,8 @@ func (s *shell) writeImage(ctx context.Context, x *offlineExport, im *offline.Im
 		Backend: func() nbd.Backend {
 			return offline.Backend(im, "", "", func(err error) { failed.CompareAndSwap(nil, &err) })
 		},
-		EachData: func(f func(off, n int64) error) error {
-			for e := range im.Extents(0, im.Size()) {
+		EachData: func(from, to int64, f func(off, n int64) error) error {
+			for e := range im.Extents(from, to-from) {
 				if e.Missing != nil && holes != nil {
 					holes(offline.Gap{Offset: e.Offset, Length: e.Length, Cause: e.Missing})
 				} else if !e.Zero {

@@ -88,7 +88,7 @@ func (mv *Mover) Shrink(ctx context.Context, m *manage.Manager, r manage.ShrinkR
 				return manage.Refuse(state.ErrStale, "", "the VDI was resized a moment ago: try again")
 			}
 			var data int64
-			err := vdi.NewStream(ctx, d).EachDataFrom(int64(r.Size), func(_, n int64) error {
+			err := vdi.NewStream(ctx, d).EachDataIn(int64(r.Size), int64(d.Size()), func(_, n int64) error {
 				data += n
 				return nil
 			})

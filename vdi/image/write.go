@@ -46,15 +46,20 @@ func inParallel(ctx context.Context, start func(ctx context.Context, run func(fu
 // zeros become holes.
 func Write(ctx context.Context, to Sink, in io.Reader, offset, length uint64, report Report) (done uint64, err error) {
 	err = inParallel(ctx, func(ctx context.Context, run func(func() error)) error {
+		var data uint64 // bytes before the next hole; a search for that can take long, so it is made once
 		for done < length && ctx.Err() == nil {
+			var n uint64
+			var err error
 			off := offset + done
-			n, err := skipHole(in, off, length-done)
+			if data == 0 {
+				n, data, err = skipHole(in, off, length-done)
+			}
 			if err == nil && n > 0 {
 				run(func() error { return to.ZeroAt(int64(off), int64(n)) })
 			} else if err == nil {
-				buf, got := make([]byte, min(length-done, chunkBytes-off%chunkBytes)), 0
+				buf, got := make([]byte, min(data, chunkBytes-off%chunkBytes)), 0
 				got, err = io.ReadFull(in, buf)
-				n = uint64(got)
+				n, data = uint64(got), data-uint64(got)
 				run(func() error { return put(to, buf[:got], off) })
 			}
 			done += n
@@ -109,29 +114,43 @@ func pipeFrom(ctx context.Context, in io.Reader, limit int64) io.Reader {
 }
 
 // skipHole goes to the end of the hole that a sparse file has here, or as near as a whole block of
-// the disk ends, and returns how far that is. The file's bytes belong at off, and most of them are
-// wanted.
-func skipHole(in io.Reader, off, most uint64) (uint64, error) {
+// the disk ends, and returns how far that is. If that is 0, data says how much to read before the
+// next hole. The file's bytes belong at off, and most of them are wanted.
+func skipHole(in io.Reader, off, most uint64) (n, data uint64, err error) {
 	f, ok := in.(io.Seeker)
 	if !ok {
-		return 0, nil
+		return 0, most, nil
 	}
 	here, err := f.Seek(0, io.SeekCurrent)
 	if err != nil {
-		return 0, nil // a pipe
+		return 0, most, nil // a pipe
 	}
-	data, err := f.Seek(here, unix.SEEK_DATA)
+	start, err := f.Seek(here, unix.SEEK_DATA)
 	if errors.Is(err, unix.ENXIO) {
-		data, err = f.Seek(0, io.SeekEnd)
+		start, err = f.Seek(0, io.SeekEnd)
 	}
-	n := uint64(0)
-	if err == nil && data > here {
-		if n = min(uint64(data-here), most); n < most {
+	if err == nil && start > here {
+		if n = min(uint64(start-here), most); n < most {
 			n -= min(n, (off+n)%client.BlockSize)
 		}
 	}
+	if err != nil {
+		data = most
+	} else if n == 0 {
+		data = dataBytes(f, here, start, off, most)
+	}
 	_, err = f.Seek(here+int64(n), io.SeekStart)
-	return n, err
+	return n, data, err
+}
+
+// dataBytes is the distance from here to the hole after start, rounded up to a block of the disk.
+func dataBytes(f io.Seeker, here, start int64, off, most uint64) uint64 {
+	hole, err := f.Seek(start, unix.SEEK_HOLE)
+	if err != nil || hole <= here {
+		return most
+	}
+	end := off + uint64(hole-here) + client.BlockSize - 1
+	return min(most, end-end%client.BlockSize-off)
 }
 
 // put writes a chunk to its place.

@@ -57,7 +57,7 @@ func TestWriteAndReadBack(t *testing.T) {
 			t.Fatalf("offset %d: %d bytes, %v", offset, n, err)
 		}
 		var out bytes.Buffer
-		err = (&Source{ReaderAt: bytes.NewReader(m.bytes)}).WriteRange(t.Context(), &out, offset, length, silent)
+		err = dense(bytes.NewReader(m.bytes)).WriteRange(t.Context(), &out, offset, length, silent)
 		if err != nil || !bytes.Equal(out.Bytes(), data) {
 			t.Fatalf("offset %d: %d bytes came back, %v", offset, out.Len(), err)
 		}
@@ -156,10 +156,10 @@ func (f failing) Write([]byte) (int, error)         { return 0, f.err }
 func TestWriteRangeStops(t *testing.T) {
 	const size = 10 * chunkBytes
 	broken := failing{errors.New("broken")}
-	if err := (&Source{ReaderAt: broken}).WriteRange(t.Context(), io.Discard, 0, size, silent); !errors.Is(err, broken.err) {
+	if err := dense(broken).WriteRange(t.Context(), io.Discard, 0, size, silent); !errors.Is(err, broken.err) {
 		t.Errorf("a read fails, and the result is %v", err)
 	}
-	if err := (&Source{ReaderAt: bytes.NewReader(make([]byte, size))}).WriteRange(t.Context(), broken, 0, size, silent); !errors.Is(err, broken.err) {
+	if err := dense(bytes.NewReader(make([]byte, size))).WriteRange(t.Context(), broken, 0, size, silent); !errors.Is(err, broken.err) {
 		t.Errorf("a write fails, and the result is %v", err)
 	}
 }
