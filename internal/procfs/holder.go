@@ -26,7 +26,7 @@ const (
 // Holder returns a process that has the socket with an inode open, or 0 if it sees none. It does
 // not search the process skip, which may be 0.
 func Holder(inode string, skip int) int {
-	return (&socketSearch{proc: "/proc", link: "socket:[" + inode + "]", skip: skip}).holder()
+	return (&socketSearch{proc: "/proc", link: "socket:[" + inode + "]", skip: skip, recent: &recentHolders}).holder()
 }
 
 // Holds reports whether the socket with an inode is among the first files of a process.
@@ -42,20 +42,55 @@ func Processes() []int { return (&socketSearch{proc: "/proc"}).newestFirst() }
 // socketSearch finds a process that has a socket open. The kernel has no index for that, so it
 // looks at the open files of processes, in the order in which they are likely to have the socket.
 type socketSearch struct {
-	proc   string // where procfs is
-	link   string // of the socket, as in proc/PID/fd
-	skip   int    // a process that cannot have it
-	looked int    // files
+	proc   string  // where procfs is
+	link   string  // of the socket, as in proc/PID/fd
+	skip   int     // a process that cannot have it
+	recent *recent // may be nil
+	looked int     // files
 }
 
 // holder returns the process, or 0. Of processes that share the socket it is the first ancestor, so
 // a child between fork and exec does not pass for its parent.
 func (s *socketSearch) holder() int {
+	pid, fd := s.amongRecent()
+	if fd == "" {
+		pid, fd = s.amongAll()
+	}
+	if fd == "" {
+		return 0
+	}
+	s.recent.add(held{pid, fd})
+	return s.ancestor(pid, fd)
+}
+
+// amongRecent looks where the last sockets were found. Nodes connect to each other again and again
+// when they are overloaded, and a search of the whole machine for each connection keeps them so.
+func (s *socketSearch) amongRecent() (pid int, fd string) {
+	list := slices.DeleteFunc(s.recent.newestFirst(), func(h held) bool { return h.pid == s.skip })
+	for _, h := range list {
+		if s.find(h.pid, []string{h.fd}) != "" {
+			return h.pid, h.fd
+		}
+	}
+	searched := map[int]bool{}
+	for _, h := range list {
+		if searched[h.pid] {
+			continue
+		}
+		searched[h.pid] = true
+		if fd, _ := s.search(h.pid, firstFiles); fd != "" {
+			return h.pid, fd
+		}
+	}
+	return 0, ""
+}
+
+func (s *socketSearch) amongAll() (pid int, fd string) {
 	var large []int
 	for pid, limit := range s.likeliestFirst() {
 		fd, more := s.search(pid, limit)
 		if fd != "" {
-			return s.ancestor(pid, fd)
+			return pid, fd
 		}
 		if more {
 			large = append(large, pid)
@@ -66,10 +101,10 @@ func (s *socketSearch) holder() int {
 	}
 	for _, pid := range large {
 		if fd, _ := s.search(pid, math.MaxInt); fd != "" {
-			return s.ancestor(pid, fd)
+			return pid, fd
 		}
 	}
-	return 0
+	return 0, ""
 }
 
 // likeliestFirst yields each process, and how many of its files to look at first.

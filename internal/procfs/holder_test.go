@@ -40,6 +40,31 @@ func TestSearchPassesOverACrowd(t *testing.T) {
 	}
 }
 
+func TestRecentHoldersAreSearchedFirst(t *testing.T) {
+	const crowd, node, files = 50, 10, 30
+	proc, seen := t.TempDir(), new(recent)
+	for pid := range crowd {
+		addProcess(t, proc, 1000+pid, "/usr/bin/sheep", files)
+	}
+	addProcess(t, proc, node, "/usr/bin/sheep", files)
+	os.Symlink("socket:[77]", fmt.Sprint(proc, "/", node, "/fd/100"))
+	for _, c := range []struct {
+		what                          string
+		socket, skip, want, lookedMax int
+	}{
+		{"the first search", node, 0, node, (crowd + 1) * (files + 2)},
+		{"the same socket", node, 0, node, 1},
+		{"another socket of that process", 77, 0, node, files + 3},
+		{"another process", 1000, 0, 1000, (crowd + 2) * (files + 2)},
+		{"a process that is skipped", node, node, 0, (crowd + 2) * (files + 2)},
+	} {
+		s := &socketSearch{proc: proc, link: fmt.Sprintf("socket:[%d]", c.socket), skip: c.skip, recent: seen}
+		if got := s.holder(); got != c.want || s.looked > c.lookedMax {
+			t.Errorf("%s: process %d, after %d files", c.what, got, s.looked)
+		}
+	}
+}
+
 func TestSearchPassesOverLargeProcesses(t *testing.T) {
 	proc := t.TempDir()
 	addProcess(t, proc, 1, "/sbin/init", 3)
