@@ -19,7 +19,6 @@
 //	plug.go     hot-plugged disks, whose mode is known only after the open
 //	fenced.go   showing the cluster that a libvirt guest has lost its VDI
 //	host.go     telling guests apart; store.go: the files
-//	downgrade.go  whether the next server can continue them
 //
 // A [Keeper] reaches the machine only through a [Host] and a [Store], so a simulation can run it.
 //

@@ -34,8 +34,8 @@ func (k *Keeper) reviewLost(c *claim) {
 	}
 	c.shown = true
 	cl, terms := k.cluster, c.Terms
-	// A migration's source is about to end. Below level 7 it looks like any other fenced guest.
-	ending := loss(c.Lost) == migrated || !cl.Maps.Map().AtLevel(7)
+	// A migration's source is about to end.
+	ending := loss(c.Lost) == migrated
 	k.tasks.Go(func() {
 		if ending {
 			wait.Sleep(c.ctx, returnWait)
@@ -49,7 +49,7 @@ func (k *Keeper) reviewLost(c *claim) {
 func (cl *Cluster) showFenced(c *claim, t Terms) {
 	target := func(m *state.Map) *state.VDI { return cmp.Or(m.Working(t.Name), t.Find(m)) }
 	for c.ctx.Err() == nil {
-		m, err := client.WaitFor(c.ctx, cl.Maps, func(m *state.Map) bool { return m.AtLevel(6) && target(m) != nil })
+		m, err := client.WaitFor(c.ctx, cl.Maps, func(m *state.Map) bool { return target(m) != nil })
 		if err != nil {
 			return
 		}

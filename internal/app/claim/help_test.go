@@ -111,12 +111,6 @@ func (h *host) Lives(p claim.Process) bool {
 	return !h.ended[p.PID]
 }
 
-func (h *host) Downgraded() bool {
-	h.mu.Lock()
-	defer h.mu.Unlock()
-	return h.older
-}
-
 func (s *server) Self() claim.Process { return claim.Process{PID: s.pid} }
 
 func (s *server) Load() ([]claim.Record, error) {

@@ -48,8 +48,6 @@ type Host interface {
 	Lives(Process) bool
 	// Self is the process of the Keeper.
 	Self() Process
-	// Downgraded says that the next server will be of a release that has no claims.
-	Downgraded() bool
 	// OfLibvirt says that the process is one of libvirt's guests.
 	OfLibvirt(Process) bool
 	// UseOf returns what its platform says about a guest's disk at an address; "" is any export.

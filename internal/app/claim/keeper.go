@@ -158,13 +158,9 @@ func (k *Keeper) Stop() {
 
 // Close flushes and closes the VDIs. The claims stay in the store for the next server. It comes
 // after the server's shutdown.
-//
-// An older release would reopen the VDIs without recording that. After the next upgrade, the
-// claims would then look lost. So before a downgrade only those that are lost already stay.
 func (k *Keeper) Close(ctx context.Context) error {
 	k.Stop()
 	k.tasks.Wait()
-	downgraded := k.cfg.Host.Downgraded()
 	k.mu.Lock()
 	var ended []*client.Disk
 	for _, c := range k.claims {
@@ -174,7 +170,7 @@ func (k *Keeper) Close(ctx context.Context) error {
 	}
 	holds := k.release()
 	for _, c := range k.claims {
-		if !k.cfg.Host.Lives(c.Guest.Process) || downgraded && c.Lost == "" {
+		if !k.cfg.Host.Lives(c.Guest.Process) {
 			k.remove(c.Record)
 		}
 	}

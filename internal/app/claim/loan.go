@@ -47,7 +47,7 @@ type Receipt struct {
 	Terms Terms          `json:"terms"`
 	Info  nbd.ExportInfo `json:"info"`
 
-	Reports bool `json:"reports,omitempty"` // the node will report the first change
+	Reports bool `json:"reports,omitempty"` // the node will report the first change; release 0.11 asks
 	Second  bool `json:"second,omitempty"`  // Record.Second
 }
 
@@ -188,10 +188,6 @@ func (l *Loan) Opened(r Receipt) error {
 	}
 	if r.Second { // the report of the writer's next change may have come before the receipt
 		c.Second, c.Overtaken = true, k.changes != l.before
-	}
-	// A node of release 0.6 does not report who writes. A guest that is alone is taken to.
-	if !r.Reports && k.find(func(o *claim) bool { return o != c && o.Lost == "" }) == nil {
-		k.makeWriter(c)
 	}
 	k.save(c)
 	return nil

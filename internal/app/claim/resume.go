@@ -98,7 +98,7 @@ func (k *Keeper) resumeOnce(c *claim) (*client.Disk, error) {
 	flushed, cancel := context.WithTimeout(c.ctx, flushWait-min(time.Since(recalled), flushWait))
 	defer cancel()
 	client.WaitFor(flushed, cl.Maps, func(m *state.Map) bool { return !slices.ContainsFunc(m.Sessions, blocks) })
-	if !m.AtLevel(6) || t.heir() || t.Shared { // otherwise the open does it, and the VDI stays locked
+	if t.heir() || t.Shared { // otherwise the open does it, and the VDI stays locked
 		if err := cl.endSessions(c.ctx, blocks); err != nil {
 			return nil, err
 		}
@@ -214,7 +214,7 @@ func (cl *Cluster) endSessions(ctx context.Context, which func(*state.Session) b
 		if !which(s) {
 			continue
 		}
-		if _, err := cl.Propose(ctx, &state.Command{CloseSess: &state.CloseSess{ID: s.ID, Silent: m.AtLevel(2)}}); err != nil {
+		if _, err := cl.Propose(ctx, &state.Command{CloseSess: &state.CloseSess{ID: s.ID, Silent: true}}); err != nil {
 			return fmt.Errorf("end the session of %s: %w", s.Owner, err)
 		}
 	}

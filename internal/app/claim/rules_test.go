@@ -138,23 +138,6 @@ func TestG3IdleGuestKeepsItsLock(t *testing.T) {
 	}
 }
 
-// Release 0.5 opens the VDI for the guest, and leaves the claim's file alone.
-func TestG3GuestOutlastsADowngrade(t *testing.T) {
-	run(t, world.Options{Nodes: 1, Groups: 4, Level: 5}, false, func(t *testing.T, r rig) {
-		g := r.a.mustBoot()
-		g.works(0, 'A')
-		r.a.mu.Lock()
-		r.a.older = true
-		r.a.mu.Unlock()
-		r.a.current().stop()
-		if err := r.Program("release 0.5").Disk("vm").Close(); err != nil {
-			t.Fatal(err)
-		}
-		r.a.start().connect()
-		g.works('A', 'B')
-	})
-}
-
 func TestG4RequestsWaitForTheCluster(t *testing.T) {
 	eachWay(t, func(t *testing.T, r rig) {
 		g := r.a.mustBoot()

@@ -49,11 +49,10 @@ func termsOf(c *client.Client, d *client.Disk) Terms {
 
 func (t Terms) heir() bool { return !t.ReadOnly && t.Gen == 0 }
 
-// arrivesWriting says that the guest is the target of a migration, and writes the VDI (G6). Below
-// level 7 a handover cannot say whether it does.
+// arrivesWriting says that the guest is the target of a migration, and writes the VDI (G6).
 func (t Terms) arrivesWriting(m *state.Map) bool {
 	v := t.Find(m)
-	return t.heir() && m.AtLevel(7) && v != nil && v.Handover != nil && !v.Handover.ReadOnly
+	return t.heir() && v != nil && v.Handover != nil && !v.Handover.ReadOnly
 }
 
 // through returns the terms for a client that is about to open the VDI.
@@ -98,7 +97,7 @@ func (t Terms) follow(m *state.Map) (Terms, error) {
 	isTicket := func(a state.Attribute) bool { return string(a.Value) == t.ticket }
 	switch {
 	case t.ReadOnly:
-	case t.ticket != "" && m.AtLevel(8) && !slices.ContainsFunc(v.Attributes, isTicket):
+	case t.ticket != "" && !slices.ContainsFunc(v.Attributes, isTicket):
 		return t, loss("its ticket was withdrawn")
 	case t.heir() && ours && (v.Handover == nil || v.Handover.Began != t.Handover): // it has taken the VDI over
 		gen = v.SessGen
@@ -106,7 +105,7 @@ func (t Terms) follow(m *state.Map) (Terms, error) {
 		if v.Handover == nil || v.Handover.Began != t.Handover {
 			return t, loss("the VDI is no longer being handed over to this guest")
 		}
-	case v.Continues(t.Gen), v.SessGen == t.Gen+1 && ours: // below level 6, only the latter tells
+	case v.Continues(t.Gen), v.SessGen == t.Gen+1 && ours: // the latter is for a grant from below level 6
 		gen = v.SessGen
 	case v.MayReturn(t.Gen): // G9
 	case v.Tenure.Given == t.Gen:

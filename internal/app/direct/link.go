@@ -23,8 +23,7 @@ import (
 )
 
 // A link is a unix socket of type SOCK_SEQPACKET. Each packet is a note in JSON. A change that
-// older programs must not ignore needs a new version. In version 1, which a node still accepts, a
-// connection has no ticket and gets no receipt.
+// older programs must not ignore needs a new version.
 const version = 2
 
 // Offer says what sheep-nbd serves, and as whom.
@@ -39,7 +38,7 @@ type Offer struct {
 	Owner  string `json:"owner"`          // who holds them, for people
 	User   string `json:"user,omitempty"` // of sheep-nbd's token; "": it has none
 	Key    string `json:"key,omitempty"`  // the token's fingerprint
-	// Ticket is client.Config.Ticket. A node that ignores it cannot be at level 8.
+	// Ticket is client.Config.Ticket.
 	Ticket string `json:"ticket,omitempty"`
 
 	Target      string        `json:"target"` // NAME or NAME:SNAPSHOT

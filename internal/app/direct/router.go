@@ -334,7 +334,7 @@ func (r *Router) follow(l *link) {
 
 var (
 	errOtherClient = errors.New("another client has come, which does not reconnect")
-	errUnfitNode   = errors.New("the node must be of release 0.6 or later, and run as the same user")
+	errUnfitNode   = errors.New("the node must run as the same user")
 )
 
 // lasts is false for the reasons that a node's restart causes, after which the link returns.

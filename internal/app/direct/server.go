@@ -119,8 +119,8 @@ func (s *Server) welcome(w *wire, ending func() bool) (*Offer, Export, error) {
 	switch {
 	case err != nil:
 		return nil, nil, err
-	case n.Offer == nil || n.Offer.Version < 1 || n.Offer.Version > version:
-		return nil, nil, fmt.Errorf("this node knows --direct only up to version %d: upgrade it", version)
+	case n.Offer == nil || n.Offer.Version != version:
+		return nil, nil, fmt.Errorf("this node knows only version %d of --direct: install the same release for both programs", version)
 	}
 	w.SetReadDeadline(time.Time{})
 	n.Offer.Unseen = w.unseen
@@ -141,7 +141,7 @@ type servedLink struct {
 // passedConn is a connection at the node. Only its own goroutine uses it.
 type passedConn struct {
 	number uint64
-	ticket *claim.Ticket // nil: the link has version 1
+	ticket claim.Ticket
 	peer   nbd.Peer
 }
 
@@ -151,12 +151,16 @@ func (l *servedLink) receive(server *nbd.Server) {
 		if err == nil && passed == nil && !n.Noted {
 			err = errors.New("a connection came without its descriptor: the node may have too many open files")
 		}
+		if passed != nil && n.Ticket == nil {
+			passed.Close()
+			err = errors.New("a connection came without its ticket")
+		}
 		if err != nil {
 			l.end(err)
 			return
 		}
 		if passed != nil {
-			l.conns.Store(passed, &passedConn{number: n.Conn, ticket: n.Ticket})
+			l.conns.Store(passed, &passedConn{number: n.Conn, ticket: *n.Ticket})
 			server.ServeConn(passed)
 		} else if noted, ok := l.noted.LoadAndDelete(n.Conn); ok {
 			close(noted.(chan struct{}))
@@ -170,9 +174,7 @@ func (l *servedLink) Open(ctx context.Context, name string) (nbd.Device, nbd.Exp
 	peer, _ := nbd.PeerFromContext(ctx)
 	entry, _ := l.conns.Load(peer.Conn())
 	c := entry.(*passedConn)
-	if c.peer = peer; c.ticket == nil {
-		return l.Export.Open(ctx, name)
-	}
+	c.peer = peer
 	var held atomic.Bool
 	c.ticket.Changes = func(begins bool) bool {
 		n := note{Wrote: c.number}
@@ -187,7 +189,7 @@ func (l *servedLink) Open(ctx context.Context, name string) (nbd.Device, nbd.Exp
 		}
 		return true
 	}
-	d, receipt, err := l.Borrow(ctx, name, *c.ticket)
+	d, receipt, err := l.Borrow(ctx, name, c.ticket)
 	info := receipt.Info
 	if err != nil {
 		if c.ticket.Terms != nil {

@@ -161,10 +161,10 @@ func (s *step) refuseCopy() error {
 }
 
 // mayNeedLock says that a read-only disk may be locked by the source of its migration, and that its
-// server here may ask for that lock. Only a sheep-nbd@ from release 0.8 on is sure to see the mode.
+// server here may ask for that lock. Only a sheep-nbd@ is sure to see the mode.
 func (d disk) mayNeedLock(m *state.Map, v *state.VDI) bool {
 	writerMigrates := v.Handover != nil && !v.Handover.ReadOnly
-	return (d.unit == "" || !m.AtLevel(8)) && !d.servedReadOnly() && m.WriterOf(v.Vid) != nil && !writerMigrates
+	return d.unit == "" && !d.servedReadOnly() && m.WriterOf(v.Vid) != nil && !writerMigrates
 }
 
 // handOver lets QEMU open the disks beside the source. A failure does not end the migration, since
@@ -188,7 +188,7 @@ func (s *step) comesHere(v *state.VDI) bool {
 
 // withdraw ends a VDI's handover to this host.
 func (s *step) withdraw(d disk, m *state.Map, v *state.VDI) error {
-	if !s.comesHere(v) || d.ReadOnly && m.AtLevel(7) && !v.Handover.ReadOnly { // that is a writer's
+	if !s.comesHere(v) || d.ReadOnly && !v.Handover.ReadOnly { // that is a writer's
 		return nil
 	}
 	if err := s.propose(d, state.Command{EndHandover: &state.EndHandover{Name: v.Name}}); err != nil && !errors.Is(err, state.ErrStale) {
@@ -228,11 +228,8 @@ func (s *step) noteStamps() error {
 		if s.comesHere(v) {
 			return s.withdraw(d, m, v)
 		}
-		if w := m.WriterOf(v.Vid); m.AtLevel(7) && w != nil && s.isHere(w.Guest) {
+		if w := m.WriterOf(v.Vid); w != nil && s.isHere(w.Guest) {
 			s.Stamps[d.vdi], s.Labels[d.vdi] = m.Stamp(v), w.Guest
-			if v.Tentative() { // its server is of release 0.7, and has not restarted yet (G9)
-				s.warn(s.propose(d, state.Command{ConfirmSess: &state.ConfirmSess{Sess: w.ID}}))
-			}
 		}
 		return nil
 	})

@@ -53,20 +53,6 @@ func TestHotPlugTakesTheServerAlong(t *testing.T) {
 	})
 }
 
-func TestG9GuestAtAServerOfRelease07(t *testing.T) {
-	run(t, "starts and is saved", func(t *testing.T, r *rig) {
-		r.open("there", true)()
-		r.do("prepare begin")
-		leave := r.open("here", false)
-		if r.do("started begin"); r.vm().Tentative() {
-			t.Error("the guest that it replaces could return")
-		}
-		leave()
-		r.save()
-		r.do("restore begin")
-	})
-}
-
 func TestG11NoMigrationWhileAFencedGuestRuns(t *testing.T) {
 	run(t, "beside its successor", func(t *testing.T, r *rig) {
 		defer r.open("there", true)()

@@ -23,7 +23,7 @@ type saved struct {
 	Stamps  map[string]string `json:"stamps"` // by VDI; "": it matches no state of the VDI
 	// Labels are those of its attachment, for the VDIs whose stamps an outage has hidden.
 	Labels map[string]string `json:"labels,omitempty"`
-	// ReadOnly has the identities of its read-only VDIs, from level 9 on. Others may write those.
+	// ReadOnly has the identities of its read-only VDIs. Others may write those.
 	ReadOnly map[string]uint64 `json:"readOnly,omitempty"`
 }
 
@@ -76,7 +76,7 @@ func (s *step) readOnlyIdentities() map[string]uint64 {
 	identities := map[string]uint64{}
 	pinned := func(d disk) bool { return readOnly(d) && !d.servedReadOnly() }
 	s.warn(s.eachVDI(pinned, func(d disk, m *state.Map, v *state.VDI) error {
-		if m.AtLevel(9) && !m.Standby(v) {
+		if !m.Standby(v) {
 			identities[d.vdi] = v.Identity()
 		}
 		return nil
@@ -190,7 +190,7 @@ func (s *step) checkSaved(d disk, left saved) error {
 		return nil
 	case d.Kind == platform.Device && s.isServed(d): // attaching it at a boot has changed its stamp
 		return nil
-	case stamp == "" || !m.AtLevel(7):
+	case stamp == "":
 		return s.refuseRestore("VDI " + d.vdi + " may have changed since")
 	case !program.In(v.LastWriter()).IsTool() && v.SessFor != "":
 		return s.refuseRestore(fmt.Sprintf("VDI %s was changed, unlocked or replaced since, or only opened by %s (%s)",
