@@ -13,7 +13,7 @@ type Report struct {
 	Member    state.Member `json:"member"`
 	Drives    []Drive      `json:"drives"`
 	Shortages []Shortage   `json:"shortages,omitempty"`
-	// FullHolders have no room for new shards of a group, so that it is not encoded. Level 4.
+	// FullHolders have no room for new shards of a group, so that it is not encoded.
 	FullHolders []Shortage `json:"fullHolders,omitempty"`
 }
 

@@ -378,21 +378,14 @@ func (c *collector) report(r *round) bool {
 	if len(groups) == 0 {
 		return false
 	}
-	one := &state.Collected{Groups: groups}
-	if r.m.AtLevel(3) {
-		one.Index = r.m.Index
-	}
+	one := &state.Collected{Groups: groups, Index: r.m.Index}
 	for i, s := range gone {
 		v := s.VDI
-		if i > 0 && r.m.AtLevel(2) {
+		if i == 0 {
+			one.Vid, one.Gen = v.Vid, v.Gen
+		} else {
 			one.Others = append(one.Others, state.VidGen{Vid: v.Vid, Gen: v.Gen})
-			continue
 		}
-		if i > 0 { // older programs know a command for one VDI
-			c.propose(one)
-			one = &state.Collected{Groups: groups}
-		}
-		one.Vid, one.Gen = v.Vid, v.Gen
 	}
 	return c.propose(one)
 }

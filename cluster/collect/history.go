@@ -32,7 +32,7 @@ type shortSpell struct {
 
 // yieldHistory keeps the node's entry in Map.ShortNodes true, and purges minutely snapshots.
 func (c *collector) yieldHistory(m *state.Map) {
-	if !m.AtLevel(5) || time.Now().Before(c.short.estimated) {
+	if !m.Formatted() || time.Now().Before(c.short.estimated) {
 		return
 	}
 	var drives []replica.Drive

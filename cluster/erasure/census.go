@@ -171,7 +171,7 @@ func (c *census) comparable() bool {
 	}
 	damaged := false
 	c.data.Objects(math.MaxUint64, func(objstore.ObjectInfo) bool { damaged = true; return false })
-	return c.pg.rt.Map().AtLevel(4) && c.sg.GaveUp == 0 && !damaged && len(c.pg.shards.troubled) == 0 &&
+	return c.sg.GaveUp == 0 && !damaged && len(c.pg.shards.troubled) == 0 &&
 		!slices.ContainsFunc(c.nodes, successor)
 }
 

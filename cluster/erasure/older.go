@@ -120,7 +120,7 @@ const disputeTime = 30 * time.Second
 // spareForDisputes returns an error for a stripe that this primary has not seen die, if an
 // older copy may yet dispute the group. A set that has resumed may only have forgotten its record.
 func spareForDisputes(now replica.State, name stripe.Name) (waits error) {
-	if !now.Map.AtLevel(7) || now.Group.Resumes == 0 || !now.Map.FamilyLives(objstore.Key(name.Key).Root()) {
+	if now.Group.Resumes == 0 || !now.Map.FamilyLives(objstore.Key(name.Key).Root()) {
 		return nil
 	}
 	givenUp := max(now.Group.SetBack, state.RescueFloor(len(now.Map.Rescues)))

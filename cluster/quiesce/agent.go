@@ -79,9 +79,6 @@ func (a *Agent) Run(ctx context.Context) {
 
 // next returns a session that has not offered the hook yet, or one whose VDI has a request for it.
 func (a *Agent) next(m *state.Map) (*state.Session, *state.VDI) {
-	if !m.AtLevel(4) {
-		return nil, nil
-	}
 	for _, s := range m.Sessions {
 		if s.Client != a.Client || s.Read && !s.Heir {
 			continue

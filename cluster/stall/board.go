@@ -19,8 +19,6 @@ const (
 	urgentPauseMax = 30 * time.Second
 	// turnPauseMax is for obstacles that pass without a sign.
 	turnPauseMax = 4 * time.Second
-	// unwatchedPauseMax is for clusters below level 3, whose nodes do not report their room.
-	unwatchedPauseMax = time.Minute
 
 	// A stall is published once it has lasted for publishAfter. A wait for its turn, and silence
 	// about work that is due, are normal for longer.
@@ -149,7 +147,7 @@ func (b *Board) Done(t Task, err error) {
 	if !e.ready.IsZero() { // otherwise it is one more error of the same attempt
 		e.pause = max(2*e.pause, pauseMin)
 	}
-	e.pause = min(e.pause, e.longestPause(m))
+	e.pause = min(e.pause, e.longestPause())
 	e.failed, e.ready, e.hidden = now, time.Time{}, false
 	select {
 	case b.added <- struct{}{}:
@@ -174,14 +172,12 @@ func (e *entry) explain(err error, self state.NodeID) {
 	}
 }
 
-func (e *entry) longestPause(m *state.Map) time.Duration {
+func (e *entry) longestPause() time.Duration {
 	switch {
 	case e.For == health.ForTurn:
 		return turnPauseMax
 	case e.Job == health.Resync || e.Job == health.Rebuild:
 		return urgentPauseMax
-	case !m.AtLevel(3):
-		return unwatchedPauseMax
 	}
 	return pauseMax
 }

@@ -79,7 +79,7 @@ func (b *Board) awaited() (nodes map[state.NodeID][]Want, some bool) {
 	for _, e := range stalled {
 		for _, id := range e.nodes {
 			remote := id != self.Node
-			if !m.InService(m.Current(id)) || remote && !m.AtLevel(3) || !remote && e.For != health.ForSpace {
+			if !m.InService(m.Current(id)) || !remote && e.For != health.ForSpace {
 				continue
 			}
 			wants := nodes[id]

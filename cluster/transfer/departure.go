@@ -338,7 +338,7 @@ func (d *departure) addUnreadable(en objstore.Entry, err error) error {
 // only as long as the block is in this group (R34).
 func (d *departure) mayBeRepaired() bool {
 	now := d.tenure.State()
-	return !now.Serves || now.Map.AtLevel(6) && len(now.Group.Old) > 0
+	return !now.Serves || len(now.Group.Old) > 0
 }
 
 // send has the new group's primary take a step, with the entries that are gathered.

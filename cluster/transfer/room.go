@@ -39,10 +39,10 @@ func (s *Service) checkRoom(tx replica.Tx, family arrivalID) error {
 }
 
 // urgent reports whether a transfer may use a part of the guests' reserve. It may if it frees space
-// on the same drives in the end, and below level 3, where the limit cannot be raised.
+// on the same drives in the end.
 func urgent(m *state.Map, t *state.Transfer) bool {
 	from, to := m.Pools[t.From], m.Pools[t.To]
-	return savesSpace(from, to) && to.Class == from.Class || !m.AtLevel(3)
+	return savesSpace(from, to) && to.Class == from.Class
 }
 
 // savesSpace says that data at rest takes less space in one pool than in another.
