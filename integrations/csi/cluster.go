@@ -80,21 +80,6 @@ func availableBytes(ctx context.Context, p parameters) (available uint64, err er
 				available = space.Pools[0].Available
 			}
 		}
-		if !errors.As(err, new(*manage.ConnError)) {
-			return err
-		}
-		m, failure := c.Family(ctx, "")
-		if failure != nil || m.AtLevel(3) || !m.Formatted() {
-			return err
-		}
-		// A node of an older release has no such figure. Its drives' free space is an upper bound.
-		list, err := c.Nodes(ctx)
-		for _, n := range list {
-			if n.Self != nil {
-				_, _, free := n.Self.Space()
-				available += free / uint64(cmp.Or(p.copies, m.Pools[m.DefaultPool].Copies))
-			}
-		}
 		return err
 	})
 	return available, err

@@ -86,7 +86,7 @@ func discard(ctx context.Context, name, tag string) error {
 	return ignore(codes.NotFound, withCluster(ctx, func(c *manage.Client) error {
 		m, err := c.Family(ctx, "")
 		if err == nil && !m.Hides(name) {
-			_, err = c.Do(ctx, state.Command{DeleteVDI: &state.DeleteVDI{Name: name, Snap: tag, Purge: m.AtLevel(3)}})
+			_, err = c.Do(ctx, state.Command{DeleteVDI: &state.DeleteVDI{Name: name, Snap: tag, Purge: true}})
 		}
 		return err
 	}))

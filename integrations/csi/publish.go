@@ -62,8 +62,8 @@ func (c *controller) checkNode(ctx context.Context, node string) error {
 	return err
 }
 
-// ControllerUnpublishVolume withdraws the node's ticket. From level 8 on, that fences a node that
-// still writes the volume, and no other writer.
+// ControllerUnpublishVolume withdraws the node's ticket. That fences a node that still writes the
+// volume, and no other writer.
 func (c *controller) ControllerUnpublishVolume(ctx context.Context, req *csi.ControllerUnpublishVolumeRequest) (*csi.ControllerUnpublishVolumeResponse, error) {
 	err := c.change(ctx, req.VolumeId, func(v vdi) error {
 		nodes := []string{req.NodeId} // even if v lacks the ticket: another controller may be ahead

@@ -61,10 +61,6 @@ class SheepdogDriver(driver.VolumeDriver):
             raise exception.InvalidInput(
                 reason=f"the token is a tenant's: set sheepdog_prefix = {tenant['prefix']}"
             )
-        if self._call("GET", "nvme", "exports", accept={"no-route"}) is None:
-            raise exception.VolumeBackendAPIException(
-                data="this release of Sheepdog has no NVMe/TCP: upgrade the cluster"
-            )
         self._home = [self._call("GET", "status")["cluster"], self._prefix]
 
     @property

@@ -37,15 +37,12 @@ is_deeply([grep { eval { $plugin->path({}, $_, 's') } } @names], [grep { !/[^vma
 
 subtest 'free space' => sub {
     no warnings 'redefine';
-    local *PVE::Storage::Custom::Sheepdog::Cluster::sheep = sub ($scfg, $command, @) {
-        return $command eq 'node info' ? "Total 900 300 600 33%\n" : die "no answer\n";
-    };
+    local *PVE::Storage::Custom::Sheepdog::Cluster::sheep = sub (@) { die "no answer\n" };
     my $space = sub (%info) {
         my $info = { state => 'running', pools => [{ copies => 3 }], %info };
         return [eval { PVE::Storage::Custom::Sheepdog::Cluster::space({}, $info) }];
     };
-    is_deeply($space->(), [200, 100], 'is estimated for an old release');
-    is_deeply($space->(levels => { newest => 3 }), [], 'is never estimated for a newer one');
+    is_deeply($space->(), [], 'is never estimated');
     is_deeply($space->(state => 'waiting'), [0, 0], 'is none while the cluster does not serve');
 };
 

@@ -18,7 +18,7 @@ use List::Util qw(any first max min);
 use Sys::Hostname qw(hostname);
 
 use PVE::Storage::Custom::Sheepdog::Cluster
-    qw(ask await_cluster flags is_serving run sheep space token_digest uptime wait_until);
+    qw(ask await_cluster flags is_serving sheep space token_digest uptime wait_until);
 use PVE::Storage::Custom::Sheepdog::Device;
 use PVE::Storage::Custom::Sheepdog::Filter qw(printable);
 use PVE::Storage::Custom::Sheepdog::Hibernation qw(check_disks check_guest note_disks renew_disks);
@@ -269,11 +269,10 @@ my sub start_arguments($scfg, $volname, $snap, $row, $options) {
 }
 
 # Returns --direct, unless the storage, the volume or these options of sheep-nbd rule it out.
-# Releases before 0.5 lack it.
 my sub direct($scfg, $row, $options) {
     return if !($scfg->{'sheepdog-direct'} // 1) || $row->{encryption} || $row->{multiWriter};
     return if $options =~ /(?<!\S)--?(?:primary-reads|e|shared)(?![^\s=])/;
-    return run('sheep-nbd', '--help') =~ /--plain-socket\b/ ? '--direct' : ();
+    return '--direct';
 }
 
 my sub serve($scfg, $storeid, $volname, $snap, $row, @more) {
@@ -323,9 +322,8 @@ my sub await_lock($scfg, $storeid, $volname) {
         return if $only_read;    # it takes no lock, so a handover would never end
         $server->record(incoming => hostname());
 
-        # Proxmox VE itself rewrites a cloud-init image. Releases before 0.7 lack the option.
-        my @mode = $volname =~ /-cloudinit\z/ && run(qw(sheep vdi handover --help)) =~ /--read-only/
-            ? '--read-only' : ();
+        # Proxmox VE itself rewrites a cloud-init image.
+        my @mode = $volname =~ /-cloudinit\z/ ? '--read-only' : ();
 
         # A volume without a writer needs this too, if the source's server is only down.
         eval { sheep($scfg, 'vdi handover', '--to', hostname(), @mode, vdi($scfg, $volname)); 1 }

@@ -92,14 +92,7 @@ sub space($scfg, $info) {
     my $space = eval { ask($scfg, 'cluster space', flags($scfg, qw(copies compress class))) };
     return $space->{pools}[0]->@{qw(available used)} if $space;
     return (0, 0) if !is_serving($info);
-    die $@ if ($info->{levels}{newest} // 1) >= 3;
-    die $@ if $scfg->{'sheepdog-class'} || ($scfg->{'sheepdog-copies'} // '') =~ /:/;
-
-    # Programs before level 3 have only the sums over all drives.
-    my $copies = $scfg->{'sheepdog-copies'} // $info->{pools}[0]{copies};
-    my ($used, $free) = sheep($scfg, 'node info', '--raw') =~ /^Total \d+ (\d+) (\d+)/m
-        or die "sheep node info printed no total\n";
-    return map { int($_ / $copies) } $free, $used;
+    die $@;
 }
 
 sub is_serving($info) { return $info->{state} =~ /\A(running|degraded)\z/ ? 1 : 0 }

@@ -32,8 +32,6 @@ use constant {
     NO_AGENT => 'sheep-no-agent',    # with this attribute, an unfrozen guest is no finding
 };
 
-my %LEVELS = (snapshots => 2, mirror => 3, backup => 3, guest => 4);    # that brought the settings
-
 # Returns the option sheepdog-snapshots as the cluster spells it: '' for none, undef if it is unset.
 sub snapshot_rule($scfg) {
     my $text = $scfg->{'sheepdog-snapshots'} // return undef;
@@ -51,11 +49,10 @@ sub snapshot_rule($scfg) {
 
 # Returns why the storage cannot change a setting, or '' if it can. $info is the cluster's status.
 my sub obstacle($info, $key) {
-    return "that needs cluster level $LEVELS{$key}" if ($info->{levels}{now} // 1) < $LEVELS{$key};
     my $tenant = $info->{space}{tenant} or return '';
     return '' if any { $_ eq $key } ($tenant->{maySet} // [])->@*;
     return "an operator has to allow it with `sheep tenant set $tenant->{name} --may-set "
-        . SETTINGS . "`, which needs cluster level 5";
+        . SETTINGS . '`';
 }
 
 # pvestatd would repeat a warning for ever.
@@ -216,7 +213,6 @@ my sub update($storeid, $scfg, $info, $definitions, $deadline) {
 # STORAGE.guests has a digest of what was last seen and the uptime of the next look, and is the
 # lock that keeps pvestatd and other callers apart.
 sub keep_guests($storeid, $scfg, $info, $deadline) {
-    return if ($info->{levels}{now} // 1) < 2;
     my $files = config_files();
     return if !%$files;
     my $dir = $PVE::Storage::Custom::Sheepdog::Service::DIR;
@@ -232,7 +228,7 @@ sub keep_guests($storeid, $scfg, $info, $deadline) {
     }
     return if !%definitions;
     my @terms = ($scfg->@{qw(sheepdog-snapshots sheepdog-mirror)}, $info->{cluster});
-    push @terms, map { obstacle($info, $_) } sort keys %LEVELS;
+    push @terms, map { obstacle($info, $_) } sort(split(/,/, SETTINGS));
     my $digest = sha256_hex(encode([\%definitions, @terms]));
     seek($state, 0, 0);
     my ($seen, $due) = split(' ', <$state> // '');
