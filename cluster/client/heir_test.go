@@ -236,7 +236,7 @@ func TestR17HandoverWaitsForLostWrites(t *testing.T) {
 
 // Nothing else changes the map here, so the writer has to report its resending by itself.
 func TestR17HeirThatOnlyReadsIsReleased(t *testing.T) {
-	run(t, world.Options{Level: 3}, func(t *testing.T, w *world.World) {
+	run(t, world.Options{}, func(t *testing.T, w *world.World) {
 		source := open(t, w.Program("source").Client, "alpha")
 		handOver(w)
 		target := open(t, w.Program("target").Client, "alpha")
@@ -276,7 +276,7 @@ func TestOpenAfterAPowerCutDuringAHandover(t *testing.T) {
 }
 
 func TestR17HeirOfACancelledHandoverIsNotHeld(t *testing.T) {
-	run(t, world.Options{Level: 3}, func(t *testing.T, w *world.World) {
+	run(t, world.Options{}, func(t *testing.T, w *world.World) {
 		source := open(t, w.Program("source").Client, "alpha")
 		handOver(w)
 		target := open(t, w.Program("target").Client, "alpha")

@@ -18,50 +18,46 @@ import (
 const object = client.ObjectSize
 
 // TestLargeZerosOfNothing: zeros, trims and maps of a large disk cost a few questions to each node,
-// and not one for each object; and nothing is made. A cluster that nodes of the first release may
-// join is asked for each object.
+// and not one for each object; and nothing is made.
 func TestLargeZerosOfNothing(t *testing.T) {
 	tier.Slow(t)
-	for _, level := range []int{2, 1} {
-		synctest.Test(t, func(t *testing.T) {
-			w := world.New(t, world.Options{})
-			defer w.End()
-			w.HideLevels(level == 1)
-			w.Found()
-			const size, away = 64 << 30, 5 * time.Millisecond
-			w.Create("alpha", size)
-			w.Net.Latency(func(string, string) time.Duration { return away })
-			for _, c := range []*client.Client{w.Program("guest").Client, w.Machine(1).Gateway()} {
-				d := w.Open(c, "alpha")
-				d.ZeroAt(0, object) // connects
-				for _, kind := range []wire.Kind{wire.KindZero, wire.KindTrim, wire.KindExtents} {
-					began := time.Now()
-					op := &client.Op{Kind: kind, Off: 4096, Len: size - 4096}
-					if err := d.Do(op); err != nil {
-						t.Fatal(err)
-					}
-					took := time.Since(began) / (2 * away)
-					if asksOften := took > 20; asksOften != (level == 1) {
-						t.Errorf("level %d: %v of %d objects takes %d times as long as a question", level, kind, size/object, took)
-					}
-					if n := len(op.Extents); kind == wire.KindExtents && level != 1 && (n != 1 || op.Extents[0].Blocks != (size-4096)/client.BlockSize) {
-						t.Errorf("%d extents of nothing, beginning with %+v", n, op.Extents[:1])
-					}
+	synctest.Test(t, func(t *testing.T) {
+		w := world.New(t, world.Options{})
+		defer w.End()
+		w.Found()
+		const size, away = 64 << 30, 5 * time.Millisecond
+		w.Create("alpha", size)
+		w.Net.Latency(func(string, string) time.Duration { return away })
+		for _, c := range []*client.Client{w.Program("guest").Client, w.Machine(1).Gateway()} {
+			d := w.Open(c, "alpha")
+			d.ZeroAt(0, object) // connects
+			for _, kind := range []wire.Kind{wire.KindZero, wire.KindTrim, wire.KindExtents} {
+				began := time.Now()
+				op := &client.Op{Kind: kind, Off: 4096, Len: size - 4096}
+				if err := d.Do(op); err != nil {
+					t.Fatal(err)
 				}
-				d.Close()
-			}
-			for _, m := range w.Machines() {
-				for _, s := range m.Node().Stores() {
-					for _, id := range s.Groups() {
-						s.Group(id).Objects(0, func(o objstore.ObjectInfo) bool {
-							t.Errorf("%s has object %v", m.Host, o.Key)
-							return false
-						})
-					}
+				took := time.Since(began) / (2 * away)
+				if took > 20 {
+					t.Errorf("%v of %d objects takes %d times as long as a question", kind, size/object, took)
+				}
+				if n := len(op.Extents); kind == wire.KindExtents && (n != 1 || op.Extents[0].Blocks != (size-4096)/client.BlockSize) {
+					t.Errorf("%d extents of nothing, beginning with %+v", n, op.Extents[:1])
 				}
 			}
-		})
-	}
+			d.Close()
+		}
+		for _, m := range w.Machines() {
+			for _, s := range m.Node().Stores() {
+				for _, id := range s.Groups() {
+					s.Group(id).Objects(0, func(o objstore.ObjectInfo) bool {
+						t.Errorf("%s has object %v", m.Host, o.Key)
+						return false
+					})
+				}
+			}
+		}
+	})
 }
 
 // TestLargeZerosOfSomething: what there is among millions of objects that are not is zeroed,

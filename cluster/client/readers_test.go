@@ -111,19 +111,12 @@ func TestRollbackEndsReaders(t *testing.T) {
 	})
 }
 
-// A backup began while the cluster was at level 1, where readers do not count. It counts from the
-// moment that the level is raised. So does one that lost its session with its node's lease.
+// A backup that has lost its session with its node's lease counts again.
 func TestReadersCountAnew(t *testing.T) {
-	run(t, world.Options{LevelOne: true}, func(t *testing.T, w *world.World) {
+	run(t, world.Options{}, func(t *testing.T, w *world.World) {
 		vid := monday(t, w)
 		c := w.Program("backup").Client
 		r := reader(t, w, c, "monday")
-		w.HideLevels(false)
-		up := &state.Raise{Level: 2}
-		for _, n := range w.Map().Nodes {
-			up.Members = append(up.Members, state.Member{Node: n.ID, Inc: n.Inc})
-		}
-		w.Propose(&state.Command{Raise: up})
 		counts := func() bool { return len(w.Map().ReadersOf(vid)) == 1 }
 		w.Until(5*time.Second, "it counts", counts)
 		lapse(w)

@@ -123,39 +123,30 @@ func TestR14StrangerBetweenTwoMaps(t *testing.T) {
 // TestR14StrangerWhileOpeningAgain: the map says that nobody had the VDI, but by the time the
 // command is decided somebody had.
 func TestR14StrangerWhileOpeningAgain(t *testing.T) {
-	// Below level 6 the session is granted, and must be ended. Unless answered, that is not decided
-	// at the first try.
-	for _, x := range []struct {
-		level    int
-		answered bool
-	}{{5, true}, {5, false}, {6, true}} {
-		run(t, world.Options{Nodes: 1, Level: x.level}, func(t *testing.T, w *world.World) {
-			opens, ends, answered := 0, 0, x.answered
-			c := proposer(w, "guest", func(ctx context.Context, cmd *state.Command, next proposing) (state.Result, error) {
-				if cmd.OpenSess != nil {
-					if opens++; opens == 2 {
-						stranger(w)
-					}
+	run(t, world.Options{Nodes: 1}, func(t *testing.T, w *world.World) {
+		opens, ends := 0, 0
+		c := proposer(w, "guest", func(ctx context.Context, cmd *state.Command, next proposing) (state.Result, error) {
+			if cmd.OpenSess != nil {
+				if opens++; opens == 2 {
+					stranger(w)
 				}
-				if cmd.CloseSess != nil {
-					if ends++; ends == 1 && !answered {
-						return state.Result{}, errCutOff
-					}
-				}
-				return next(ctx, cmd)
-			})
-			d := open(t, c, "alpha")
-			lapse(w)
-			time.Sleep(time.Second)
-			lost(t, "write after a stranger", do(d, writing(0, 3)))
-			time.Sleep(5 * time.Second)
-			sessions(t, w, 0)
-			if opens != 2 || (ends == 0) != (x.level == 6) {
-				t.Errorf("%d openings, %d endings", opens, ends)
 			}
-			closeAll(t, c, d)
+			if cmd.CloseSess != nil {
+				ends++
+			}
+			return next(ctx, cmd)
 		})
-	}
+		d := open(t, c, "alpha")
+		lapse(w)
+		time.Sleep(time.Second)
+		lost(t, "write after a stranger", do(d, writing(0, 3)))
+		time.Sleep(5 * time.Second)
+		sessions(t, w, 0)
+		if opens != 2 || ends != 0 {
+			t.Errorf("%d openings, %d endings", opens, ends)
+		}
+		closeAll(t, c, d)
+	})
 }
 
 // TestR14StrangerAfterALostTry: the first try to open a lapsed session again never arrived, and

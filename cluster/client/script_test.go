@@ -37,7 +37,7 @@ func newScript(t testing.TB) *script {
 	for _, cmd := range []*state.Command{
 		{Register: &state.Register{UUID: "node", Addr: "node", VNodes: 1, Inc: self[0].Inc, Boot: "1"}},
 		{InService: &state.InService{Members: self, Leased: self}},
-		{Format: &state.Format{Cluster: "script", Copies: 1, PGs: 1}},
+		{Format: &state.Format{Cluster: "script", Copies: 1, PGs: 1, Level: state.NewestLevel}},
 		{CreateVDI: &state.CreateVDI{Name: "alpha", Size: 1 << 30}},
 	} {
 		if r, _ := s.Propose(context.Background(), cmd); r.Err() != nil {

@@ -36,7 +36,7 @@ func twoNodes(t *testing.T) *state.Map {
 	for _, cmd := range []*state.Command{
 		{Register: &state.Register{UUID: "a", Addr: "a:1", VNodes: 64, Disk: 1 << 30, Inc: 1, Boot: "a"}},
 		{Register: &state.Register{UUID: "b", Addr: "b:1", VNodes: 64, Disk: 1 << 30, Inc: 2, Boot: "b"}},
-		{Format: &state.Format{Cluster: "test", Copies: 2, PGs: 1}},
+		{Format: &state.Format{Cluster: "test", Copies: 2, PGs: 1, Level: state.NewestLevel}},
 		{InService: &state.InService{Members: []state.Member{{Node: 0, Inc: 1}, {Node: 1, Inc: 2}}}},
 	} {
 		cmd.ID = fmt.Sprint(m.Index)

@@ -20,7 +20,7 @@ type listed struct {
 func (l listed) Family(context.Context, string) (*state.Map, error) { return l.view, nil }
 
 func TestReaderNeedsAGrantForAttributes(t *testing.T) {
-	world.Run(t, world.Options{Nodes: 1, Groups: 2, Level: 3}, func(t *testing.T, w *world.World) {
+	world.Run(t, world.Options{Nodes: 1, Groups: 2}, func(t *testing.T, w *world.World) {
 		for _, name := range []string{"mine", "other"} {
 			w.Create(name, 1<<20)
 			w.Propose(&state.Command{SetVDI: &state.SetVDI{Name: name, Attributes: []state.Attribute{{Key: []byte("k"), Value: []byte("v")}}}})

@@ -40,7 +40,7 @@ func metadataStatus(t *testing.T, w *world.World, asked *world.Machine) (admin.S
 
 func TestDamagedRaftLogIsFetched(t *testing.T) {
 	for name, o := range map[string]world.Options{"three": {}, "two": {Nodes: 2}, "six": {Nodes: 6},
-		"secure": {Secure: true}, "two, secure": {Nodes: 2, Secure: true}, "level 1": {Level: 1}} {
+		"secure": {Secure: true}, "two, secure": {Nodes: 2, Secure: true}} {
 		t.Run(name, func(t *testing.T) {
 			world.Run(t, o, func(t *testing.T, w *world.World) {
 				check, rng := written(w, "vm"), rand.New(rand.NewPCG(1, 2))
@@ -187,7 +187,7 @@ func TestNodeWithAnotherMapTakesTheMajoritys(t *testing.T) {
 		leads, busy bool
 		options     world.Options
 	}{{name: "follower"}, {name: "leader", leads: true}, {name: "busy", busy: true},
-		{name: "secure", options: world.Options{Secure: true}}, {name: "level 2", options: world.Options{Level: 2}}} {
+		{name: "secure", options: world.Options{Secure: true}}} {
 		t.Run(c.name, func(t *testing.T) {
 			world.Run(t, c.options, func(t *testing.T, w *world.World) {
 				check, m := written(w, "vm"), w.Leader()

@@ -107,25 +107,22 @@ func writer(d *world.Disk, at int64, data []byte) func(int64) error {
 
 // Requests for objects whose tables are on the drives load them side by side, on the primaries and
 // on the secondaries. Another VDI, on the same connections and in the same groups, is served
-// meanwhile. Below level 3 secondaries get no hints, and load when the entry arrives.
+// meanwhile.
 func TestR29ColdRequestsLoadInParallel(t *testing.T) {
 	type change struct {
-		level    int
 		reads    int // from a drive, one after the other: header, table, edge
 		kind     wire.Kind
 		off, len int64
 	}
 	for name, c := range map[string]change{
-		"write":         {3, 2, wire.KindWrite, 4096, 4096},
-		"write level 2": {2, 4, wire.KindWrite, 4096, 4096},
-		"write level 7": {7, 2, wire.KindWrite, 4096, 4096},
-		"partial write": {3, 3, wire.KindWrite, 512, 512},
-		"partial zeros": {3, 4, wire.KindZero, 512, 4096},
-		"trim":          {3, 2, wire.KindTrim, 0, 4096},
-		"extents":       {3, 2, wire.KindExtents, 0, 4096},
+		"write":         {2, wire.KindWrite, 4096, 4096},
+		"partial write": {3, wire.KindWrite, 512, 512},
+		"partial zeros": {4, wire.KindZero, 512, 4096},
+		"trim":          {2, wire.KindTrim, 0, 4096},
+		"extents":       {2, wire.KindExtents, 0, 4096},
 	} {
 		t.Run(name, func(t *testing.T) {
-			world.Run(t, world.Options{Level: c.level, Groups: 64, Setup: largeCache}, func(t *testing.T, w *world.World) {
+			world.Run(t, world.Options{Groups: 64, Setup: largeCache}, func(t *testing.T, w *world.World) {
 				w.Create("cold", coldObjects*objstore.ObjectSize)
 				w.Create("warm", objstore.ObjectSize)
 				guest := w.Program("guest")

@@ -23,11 +23,7 @@ import (
 // whole copy then, so it takes the middle one's objects back, and dies too. The middle one must not
 // report its old log as recovered, or the client would send nothing again.
 func TestR19RevertedMemberRewindsItsLog(t *testing.T) {
-	for _, level := range []int{state.NewestLevel, 6} { // at level 6, primaries do not show their terms
-		t.Run(fmt.Sprint("level ", level), func(t *testing.T) {
-			withOne(t, world.Options{Nodes: 5, LoseUnsynced: true, Level: level}, revertMember)
-		})
-	}
+	withOne(t, world.Options{Nodes: 5, LoseUnsynced: true}, revertMember)
 }
 
 func revertMember(t *testing.T, r *one) {

@@ -46,24 +46,20 @@ func (r *one) delayAnswer(kind wire.Kind) (wait func()) {
 }
 
 func TestR20TwinsAreCopied(t *testing.T) {
-	for _, level := range []int{1, 2} {
-		t.Run(fmt.Sprint("level ", level), func(t *testing.T) {
-			withOne(t, world.Options{LevelOne: level == 1}, func(t *testing.T, r *one) {
-				away := r.others[0]
-				r.put(bytes.Repeat(twin(1), 8))
-				away.Kill()
-				r.put(twin(2))
-				away.Start()
-				r.Whole()
-				if !r.stored(away, twin(2)) {
-					t.Error("the node that was away has kept its old block")
-				}
-				if n := r.primary.Node().Engine().Stats.ResyncBlocks.Load(); level == 2 && n != 1 {
-					t.Errorf("%d blocks were copied for one that changed", n)
-				}
-			})
-		})
-	}
+	withOne(t, world.Options{}, func(t *testing.T, r *one) {
+		away := r.others[0]
+		r.put(bytes.Repeat(twin(1), 8))
+		away.Kill()
+		r.put(twin(2))
+		away.Start()
+		r.Whole()
+		if !r.stored(away, twin(2)) {
+			t.Error("the node that was away has kept its old block")
+		}
+		if n := r.primary.Node().Engine().Stats.ResyncBlocks.Load(); n != 1 {
+			t.Errorf("%d blocks were copied for one that changed", n)
+		}
+	})
 }
 
 // bringBack starts a machine, and says how many layers it read for digests until it was in sync.

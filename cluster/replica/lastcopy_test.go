@@ -364,9 +364,8 @@ func TestR34UnprovedBlocksAreSetAside(t *testing.T) {
 	}
 }
 
-// Below level 6 a resync tells versions apart too.
-func TestR20UnreadableTwinAtAnOlderLevel(t *testing.T) {
-	withPair(t, world.Options{Level: 5}, false, func(t *testing.T, p *pair) {
+func TestR20UnreadableTwin(t *testing.T) {
+	withPair(t, world.Options{}, false, func(t *testing.T, p *pair) {
 		p.a.Kill()
 		p.put(1, twin(11))
 		for _, st := range p.b.Node().Stores() {

@@ -43,7 +43,7 @@ func newLone(t *testing.T, nodes int, primary bool) *lone {
 		all = append(all, state.Member{Node: state.NodeID(i), Inc: uint64(i) + 1})
 		apply(&state.Command{Register: &state.Register{UUID: name, Addr: name + ":1", VNodes: 64, Disk: 1 << 30, Inc: uint64(i) + 1, Boot: name}})
 	}
-	apply(&state.Command{Format: &state.Format{Cluster: "test", Copies: nodes, PGs: 1}})
+	apply(&state.Command{Format: &state.Format{Cluster: "test", Copies: nodes, PGs: 1, Level: state.NewestLevel}})
 	apply(&state.Command{InService: &state.InService{Members: all}})
 	var stores [2]*objstore.Store
 	for i, dir := range []string{"/0", "/1"} {

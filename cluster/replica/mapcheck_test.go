@@ -72,36 +72,32 @@ func TestR27ReplicaThatStaysBehindLeavesTheSet(t *testing.T) {
 	})
 }
 
-// Replicas check what they can at every level: an entry names the index at which its VDI began.
+// Replicas check what they can: an entry names the index at which its VDI began.
 func TestR27R28ReplicaRefusesEntries(t *testing.T) {
-	for level := 1; level <= state.NewestLevel; level++ {
-		t.Run(fmt.Sprint("level ", level), func(t *testing.T) {
-			withOne(t, world.Options{Level: level}, func(t *testing.T, r *one) {
-				snap := r.Map().VDI(r.Snapshot("d", "s"))
-				r.write(1, 2)
-				top, n, g := r.Map().Working("d"), r.others[0], r.group()
-				c := r.dial("wrong", n)
-				defer c.Close()
-				before := r.last(n)
-				for _, en := range []objstore.Entry{
-					{Kind: objstore.KindZero, Vid: top.Vid + 1, Gen: r.Map().Index + 1, Count: 1},
-					{Kind: objstore.KindDelete, Vid: top.Vid, Gen: top.Gen},
-					{Kind: objstore.KindFree, Vid: snap.Vid, Gen: snap.Gen, Count: 1},
-					{Kind: objstore.KindMerge, Vid: snap.Vid, Gen: snap.Gen, Into: top.Vid, IntoGen: top.Gen},
-					{Kind: objstore.KindMergeDown, Vid: snap.Vid, Gen: snap.Gen, Into: top.Vid, IntoGen: top.Gen},
-				} {
-					en.Key, en.Number = r.key(), objstore.Number{Term: g.Term, LSN: before.LSN + 1}
-					ctx, cancel := context.WithTimeout(r.Ctx, time.Second)
-					h := wire.Header{Kind: wire.KindAppend, Group: uint32(r.id), Term: g.Term, From: g.Primary.Inc, To: n.Node().Self().Inc}
-					h, _, _, err := c.Do(ctx, h, en.AppendHead((&wire.Append{}).Append(nil)), nil)
-					cancel()
-					if err != nil || h.Status != wire.StatusBehind || r.last(n) != before {
-						t.Fatalf("%v: %v, %v; the log went from %v to %v", en.Kind, h.Status, err, before, r.last(n))
-					}
-				}
-			})
-		})
-	}
+	withOne(t, world.Options{}, func(t *testing.T, r *one) {
+		snap := r.Map().VDI(r.Snapshot("d", "s"))
+		r.write(1, 2)
+		top, n, g := r.Map().Working("d"), r.others[0], r.group()
+		c := r.dial("wrong", n)
+		defer c.Close()
+		before := r.last(n)
+		for _, en := range []objstore.Entry{
+			{Kind: objstore.KindZero, Vid: top.Vid + 1, Gen: r.Map().Index + 1, Count: 1},
+			{Kind: objstore.KindDelete, Vid: top.Vid, Gen: top.Gen},
+			{Kind: objstore.KindFree, Vid: snap.Vid, Gen: snap.Gen, Count: 1},
+			{Kind: objstore.KindMerge, Vid: snap.Vid, Gen: snap.Gen, Into: top.Vid, IntoGen: top.Gen},
+			{Kind: objstore.KindMergeDown, Vid: snap.Vid, Gen: snap.Gen, Into: top.Vid, IntoGen: top.Gen},
+		} {
+			en.Key, en.Number = r.key(), objstore.Number{Term: g.Term, LSN: before.LSN + 1}
+			ctx, cancel := context.WithTimeout(r.Ctx, time.Second)
+			h := wire.Header{Kind: wire.KindAppend, Group: uint32(r.id), Term: g.Term, From: g.Primary.Inc, To: n.Node().Self().Inc}
+			h, _, _, err := c.Do(ctx, h, en.AppendHead((&wire.Append{}).Append(nil)), nil)
+			cancel()
+			if err != nil || h.Status != wire.StatusBehind || r.last(n) != before {
+				t.Fatalf("%v: %v, %v; the log went from %v to %v", en.Kind, h.Status, err, before, r.last(n))
+			}
+		}
+	})
 }
 
 // The primary alone believes that a snapshot is deleted. No copy loses it, not even the primary's.

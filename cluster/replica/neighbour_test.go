@@ -173,10 +173,10 @@ func TestR30GroupKeepsItsLaneWhileEntriesAreUnderWay(t *testing.T) {
 	})
 }
 
-// A machine with many processors uses all its lanes, at every level, and survives what breaks them.
+// A machine with many processors uses all its lanes, and survives what breaks them.
 func TestR30ManyLanes(t *testing.T) {
 	defer runtime.GOMAXPROCS(runtime.GOMAXPROCS(16))
-	for name, o := range map[string]world.Options{"level 1": {LevelOne: true}, "secure at level 2": {Level: 2, Secure: true}} {
+	for name, o := range map[string]world.Options{"open": {}, "secure": {Secure: true}} {
 		t.Run(name, func(t *testing.T) {
 			o.Groups = 64
 			world.Run(t, o, func(t *testing.T, w *world.World) {

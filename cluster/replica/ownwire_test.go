@@ -123,24 +123,6 @@ func TestR26LargeReadAsksForTheMarkFirst(t *testing.T) {
 	})
 }
 
-func TestR26OlderLevelReadsFromThePrimary(t *testing.T) {
-	withOne(t, world.Options{Level: 3}, func(t *testing.T, r *one) {
-		r.when(func(x *world.Message) world.Fate {
-			if x.Kind == wire.KindRead && x.Flags&(wire.FlagOwn|wire.FlagProbe) != 0 {
-				t.Errorf("a read with the flags %#x at level 3", x.Flags)
-			}
-			return world.Arrives
-		})
-		r.placeAt(client.Place{Hosts: []string{r.others[0].Host}})
-		for range 2 {
-			if _, err := r.disk.ReadAt(make([]byte, wire.BulkBytes), r.off(0)); err != nil {
-				t.Error(err)
-			}
-			time.Sleep(100 * time.Millisecond)
-		}
-	})
-}
-
 // Whatever is wrong with the secondary, the guest waits at most once and briefly, and comes back
 // to it afterwards.
 func TestR26SecondaryInTroubleDoesNotDisturb(t *testing.T) {

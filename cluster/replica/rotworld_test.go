@@ -120,42 +120,6 @@ func TestLostTablesComeBackWhereTheyWere(t *testing.T) {
 	})
 }
 
-// A cluster at level 1 cannot give a replica single objects back. One that has lost some in groups
-// that nobody uses is brought up to date as a whole.
-func TestLostTablesAtLevelOne(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		w := world.New(t, world.Options{Groups: 4})
-		defer w.End()
-		w.HideLevels(true)
-		w.Found()
-		if w.Map().AtLevel(2) {
-			t.Fatal("the cluster is newer")
-		}
-		filled(w)
-		m := w.Machine(1)
-		if err := m.Stop(); err != nil {
-			t.Fatal(err)
-		}
-		for _, name := range objects(m) {
-			for side := range int64(2) {
-				flip(w, m, name, tableAt+side*3*objstore.BlockSize+200)
-			}
-		}
-		m.Start()
-		w.Until(time.Minute, "it is in sync", w.WholeNow)
-		scrubbing(w, "1T")
-		w.Until(time.Minute, "it has every object back", func() bool {
-			bad, _ := found(w, m)
-			mended := uint64(0)
-			for _, st := range m.Node().Stores() {
-				mended += uint64(st.Scrub().Mended)
-			}
-			return bad > 0 && mended == bad && w.WholeNow()
-		})
-		w.Equal()
-	})
-}
-
 // checked is what `sheep cluster check` gets to hear.
 func checked(w *world.World) (repaired, left uint64, findings []string) {
 	last := map[state.NodeID]admin.CheckEvent{}

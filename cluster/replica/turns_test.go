@@ -16,7 +16,7 @@ func TestFewestCopiesGoFirst(t *testing.T) {
 		m, _ = m.Apply(m.Index+1, &state.Command{Register: &state.Register{UUID: uuid, Inc: 1, VNodes: 64}})
 		all = append(all, state.Member{Node: state.NodeID(i), Inc: 1})
 	}
-	m, _ = m.Apply(m.Index+1, &state.Command{Format: &state.Format{Cluster: "c", Copies: 3, PGs: 4}})
+	m, _ = m.Apply(m.Index+1, &state.Command{Format: &state.Format{Cluster: "c", Copies: 3, PGs: 4, Level: state.NewestLevel}})
 	m, _ = m.Apply(m.Index+1, &state.Command{InService: &state.InService{Members: all, Leased: all}})
 	for i, copies := range []int{3, 2, 1, 2} {
 		m.Groups[i].InSync = all[:copies]

@@ -58,20 +58,18 @@ func TestRoundTripsAndSyncsInSeries(t *testing.T) {
 	}
 	for _, c := range []struct {
 		name         string
-		level        int
 		job          func(r *one)
 		trips, syncs int
 	}{
-		{"small and a flush", 0, flushed(small), 2, 1},
-		{"large and a flush", 0, flushed(large), 2, 1},
-		{"large and a flush at level 5", 5, flushed(large), 2, 2},
-		{"large with FUA", 0, func(r *one) { r.submit(wire.KindWrite, r.off(0), large, true) }, 2, 1},
-		{"ext4's fsync", 0, func(r *one) {
+		{"small and a flush", flushed(small), 2, 1},
+		{"large and a flush", flushed(large), 2, 1},
+		{"large with FUA", func(r *one) { r.submit(wire.KindWrite, r.off(0), large, true) }, 2, 1},
+		{"ext4's fsync", func(r *one) {
 			r.submit(wire.KindWrite, r.off(objstore.BlocksPerObject), small, false)
 			flushed(2 * small)(r)
 			flushed(small)(r)
 		}, 8, 2},
-		{"eight at once and a flush", 0, func(r *one) {
+		{"eight at once and a flush", func(r *one) {
 			var wg sync.WaitGroup
 			for i := range int64(8) {
 				wg.Go(func() { r.submit(wire.KindWrite, i*objstore.ObjectSize, small, false) })
@@ -81,7 +79,7 @@ func TestRoundTripsAndSyncsInSeries(t *testing.T) {
 		}, 4, 1},
 	} {
 		t.Run(c.name, func(t *testing.T) {
-			withOne(t, world.Options{Nodes: 3, Groups: 16, Level: c.level}, func(t *testing.T, r *one) {
+			withOne(t, world.Options{Nodes: 3, Groups: 16}, func(t *testing.T, r *one) {
 				if trips, syncs := r.countWaits(func() { c.job(r) }); trips != c.trips || syncs != c.syncs {
 					t.Errorf("%d round trips and %d syncs; want %d and %d", trips, syncs, c.trips, c.syncs)
 				}

@@ -248,7 +248,7 @@ func (w *sim) backUp(v *volume) {
 	}
 	w.takeSnapshot(v)
 	if i := slices.IndexFunc(w.snapshots, own); i >= 0 && (w.snapshots[i].got != nil || w.hold(w.snapshots[i], 5*time.Second)) {
-		w.deleteSnapshot(i, w.Map().AtLevel(3))
+		w.deleteSnapshot(i, true)
 	}
 }
 

@@ -40,7 +40,7 @@ func (w *sim) conclude() {
 		return
 	}
 	var exported contents
-	if w.rng.IntN(3) == 0 && !w.tearsNoWrite() { // once more, when nobody is there to send anything again
+	if w.rng.IntN(3) == 0 { // once more, when nobody is there to send anything again
 		w.event("the last power cut")
 		w.end(world.Power, w.machines...)
 		exported = w.export()

@@ -14,7 +14,7 @@ const fastClass = "ssd"
 // drive, whose groups must then move.
 func (w *sim) changeClass(r *rand.Rand) {
 	m := w.Map()
-	if !m.AtLevel(3) || len(m.VDIs) == 0 {
+	if len(m.VDIs) == 0 {
 		return
 	}
 	n := w.Machine(r.IntN(len(w.Machines()))).Node()

@@ -11,7 +11,7 @@ import (
 // disk gets fewer.
 func (w *sim) alterCopies(r *rand.Rand) {
 	m := w.Map()
-	if !m.AtLevel(2) || len(m.VDIs) == 0 {
+	if len(m.VDIs) == 0 {
 		return
 	}
 	v, copies := m.VDIs[r.IntN(len(m.VDIs))], w.copies

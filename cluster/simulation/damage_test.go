@@ -171,7 +171,7 @@ func (d *driver) replaceDrive(m *machine, second bool) {
 	case second:
 		w.seen.add("damage: the operator replaced the second drive")
 		d.replaceSecond(m)
-	case w.Map().AtLevel(3) && m.hasSecond():
+	case m.hasSecond():
 		w.seen.add("damage: the operator replaced the first drive")
 		d.replaceFirst(m, m.LoseFirstDir)
 	default:
@@ -222,7 +222,7 @@ func (m *machine) hasSecond() bool {
 // replace has a node lose its identity, with its first drive or alone, and come back by --replace.
 func (d *driver) replace() {
 	m := d.dispensable()
-	if m == nil || !d.w.Map().AtLevel(3) || len(m.Node().Stores()) == 0 {
+	if m == nil || len(m.Node().Stores()) == 0 {
 		d.skip()
 		return
 	}

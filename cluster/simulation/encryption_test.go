@@ -10,7 +10,7 @@ import (
 	"github.com/sheepdog-go/sheepdog/vdi/crypt"
 )
 
-// With encryption, new VDIs are encrypted as soon as the level allows it. All have one data key,
+// With encryption, new VDIs are encrypted. All have one data key,
 // which programs and daemons know.
 
 // keys is nil in a seed without encryption.
@@ -33,7 +33,7 @@ func (k optionalKey) Unlock(ctx context.Context, v *state.VDI) (client.Cipher, e
 
 // encryptionFor is that of a new VDI. One that is shared and encrypted takes only whole blocks.
 func (w *sim) encryptionFor(shared bool) *state.Encryption {
-	if w.dataKey == nil || !w.Map().AtLevel(2) || shared && !w.wholeBlocks {
+	if w.dataKey == nil || shared && !w.wholeBlocks {
 		return nil
 	}
 	key, err := crypt.ParseKey([]byte(strings.Repeat("0123456789abcdef", 4)))

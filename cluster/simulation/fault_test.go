@@ -97,8 +97,6 @@ func newDriver(w *sim) *driver {
 			}
 		}
 		return driverOf(w, w.seed, only(names...))
-	case w.tearsNoWrite():
-		return driverOf(w, w.seed, only(untorn...))
 	case seeded.Stream(w.seed, "all kinds").IntN(2) == 0:
 		d := driverOf(w, w.seed, func(name string) int { return max(0, seeded.Stream(w.seed, "factor of "+name).IntN(6)-2) })
 		if !d.kinds.Empty() {

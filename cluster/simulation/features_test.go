@@ -22,9 +22,6 @@ type feature struct {
 	name    string
 	percent int // of the seeds that draw it
 
-	// level, if not 0, is the least at which its cluster must begin. Other features wait until the
-	// cluster is raised.
-	level int
 	needs string // another feature
 
 	// act, if set, is what an administrator does for it, after pauses of up to pause.
@@ -65,8 +62,8 @@ var features []feature
 func init() { // the functions refer to the table
 	features = []feature{
 		{name: oldLevel, percent: 35},
-		{name: secure, percent: 35, level: 2},
-		{name: tenants, percent: 50, level: 4, needs: secure},
+		{name: secure, percent: 35},
+		{name: tenants, percent: 50, needs: secure},
 		{name: twoNetworks, percent: 33},
 		{name: twoDrives, percent: 33},
 		{name: zones, percent: 15},
@@ -76,7 +73,7 @@ func init() { // the functions refer to the table
 		{name: largeWrites, percent: 30},
 		{name: soonWrites, percent: 40},
 		{name: twins, percent: 12},
-		{name: coded, percent: 40, level: 3},
+		{name: coded, percent: 40},
 		{name: shared, percent: 75},
 		{name: scrubbing, percent: 30},
 		{name: encryption, percent: 30},

@@ -12,9 +12,6 @@ import (
 // importNow runs an import with its own guest and fillers among the faults. A request may fail as
 // those of other clients do, which ends the import. But no read may return wrong data.
 func (w *sim) importNow(r *rand.Rand) {
-	if !w.Map().AtLevel(5) {
-		return
-	}
 	<-w.desks
 	defer func() { w.desks <- struct{}{} }()
 	ctx, cancel := context.WithTimeout(w.Ctx, 3*time.Minute)

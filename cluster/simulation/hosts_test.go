@@ -23,7 +23,7 @@ const hostsMax = 250
 
 // host starts an NVMe host, or returns nil if there can be none.
 func (w *sim) host() *process {
-	if !w.has[nvmeHosts] || !w.Map().AtLevel(4) {
+	if !w.has[nvmeHosts] {
 		return nil
 	}
 	n := w.hosts.Add(1)

@@ -20,18 +20,10 @@ type beginning struct {
 	aims  *aimer  // of TestAimedFaults; else nil
 }
 
-// beginningOf lets a cluster with an old level begin at any that its other features allow. Under
-// -sim.level, features that need a higher one are left out.
 func beginningOf(seed uint64) beginning {
 	b := beginning{has: featuresOf(seed), level: cmp.Or(*simLevel, state.NewestLevel)}
-	least := 1
-	for _, f := range features {
-		if b.has[f.name] = b.has[f.name] && f.level <= b.level; b.has[f.name] {
-			least = max(least, f.level)
-		}
-	}
-	if b.has[oldLevel] && *simLevel == 0 && least < state.NewestLevel {
-		b.level = least + seeded.Stream(seed, "level").IntN(state.NewestLevel-least)
+	if b.has[oldLevel] && *simLevel == 0 {
+		b.level = state.OldestLevel
 	}
 	b.has[oldLevel] = b.level < state.NewestLevel
 	if b.has[coded] {
@@ -40,14 +32,11 @@ func beginningOf(seed uint64) beginning {
 	return b
 }
 
-// upgrade raises the cluster's level: by one, as an older release would, or to the newest.
+// upgrade raises the cluster's level.
 func (w *sim) upgrade(r *rand.Rand) (err error) {
-	was := w.Map().Level()
 	switch m := w.Machine(r.IntN(len(w.Machines()))); {
-	case was == state.NewestLevel:
+	case w.Map().AtLevel(state.NewestLevel):
 		return nil
-	case was+1 < state.NewestLevel && r.IntN(2) == 0:
-		err = w.Raise(was + 1)
 	case m.Node() == nil:
 		err = fmt.Errorf("%s does not run", m.Host)
 	default:

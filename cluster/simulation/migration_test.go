@@ -16,7 +16,7 @@ import (
 // continues until it is refused, and its slot then ends. The volume's history must not notice.
 func (w *sim) migrate(r *rand.Rand) {
 	s := w.anySlot(r)
-	if s == nil || s.v.shared || s.v.users.Load() != 1 || !w.Map().AtLevel(2) {
+	if s == nil || s.v.shared || s.v.users.Load() != 1 {
 		return
 	}
 	res, err := w.try(&state.Command{HandoverVDI: &state.HandoverVDI{Name: s.v.name, For: time.Duration(1+r.IntN(20)) * time.Second}})

@@ -55,9 +55,6 @@ func siteOf(w *world.World) *mirror.Site {
 // pullMirror puts a volume into the set, and has the standby pull. It keeps no desk meanwhile: a
 // service knows nothing of administrators.
 func (w *sim) pullMirror(r *rand.Rand) {
-	if !w.Map().AtLevel(3) {
-		return
-	}
 	if s := w.anySlot(r); s != nil {
 		w.try(&state.Command{SetVDI: &state.SetVDI{Name: s.v.name, Settings: map[string]string{state.MirrorSetting: mirrorSet}}})
 	}

@@ -27,9 +27,7 @@ func (d *driver) rescue() {
 	if d.r.IntN(3) > 0 {
 		w.upgrade(d.r) // which may fail among the other faults
 	}
-	// Below level 3 there is no R27, and only a survivor with the newest map is safe.
-	older := !w.Map().AtLevel(3)
-	if (older || w.code.Encodes() || d.r.IntN(3) > 0) && !d.wellAgain() {
+	if (w.code.Encodes() || d.r.IntN(3) > 0) && !d.wellAgain() {
 		return
 	}
 	first := d.machine()
@@ -41,11 +39,11 @@ func (d *driver) rescue() {
 	}
 	release := func() {}
 	// A survivor that has left a set would name stripes whose shards are deleted.
-	if !older && !w.code.Encodes() && first.Node().Map().AtLevel(3) && d.r.IntN(5) > 0 {
+	if !w.code.Encodes() && d.r.IntN(5) > 0 {
 		release = d.holdBack(first)
 	}
 	survivors, lost := d.divide(first)
-	if len(lost) == 0 || older && first.Node().Map().Index != w.Map().Index || w.code.Encodes() && !w.decodable(lost) {
+	if len(lost) == 0 || w.code.Encodes() && !w.decodable(lost) {
 		release()
 		return
 	}

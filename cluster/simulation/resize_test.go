@@ -25,11 +25,11 @@ func (w *sim) resize(r *rand.Rand) {
 	if d == nil {
 		return
 	}
-	if d.Size > volumeBytes && !s.v.shared && w.Map().AtLevel(2) && r.IntN(3) > 0 {
+	if d.Size > volumeBytes && !s.v.shared && r.IntN(3) > 0 {
 		s.shrinks.Store(true)
 		return
 	}
-	grow := &state.ResizeVDI{Name: s.v.name, Size: d.Size + uint64(1+r.IntN(1500))*blockBytes, Reconnect: w.Map().AtLevel(2) && r.IntN(3) == 0}
+	grow := &state.ResizeVDI{Name: s.v.name, Size: d.Size + uint64(1+r.IntN(1500))*blockBytes, Reconnect: r.IntN(3) == 0}
 	_, err := w.try(&state.Command{ResizeVDI: grow})
 	if w.event("resize %+v: %v", *grow, err); err == nil {
 		w.seen.add(resizing)

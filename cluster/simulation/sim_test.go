@@ -278,7 +278,7 @@ func (w *sim) checkOrphans() error {
 func (w *sim) checkLayers() (err error) {
 	for _, m := range w.Machines() {
 		n := m.Node()
-		if n == nil || !n.Leased() || w.level < 3 {
+		if n == nil || !n.Leased() {
 			continue
 		}
 		for _, st := range n.Stores() {

@@ -11,9 +11,6 @@ import (
 // changeSetting sets trash-time or min-copies. With a short trash-time, items expire and are
 // collected within a run.
 func (w *sim) changeSetting(r *rand.Rand) {
-	if !w.Map().AtLevel(3) {
-		return
-	}
 	set := state.Set{Key: "trash-time", Value: []string{"0s", "2s", "6s", "24h"}[r.IntN(4)]}
 	if r.IntN(2) == 0 {
 		set = state.Set{Key: "min-copies", Value: []string{"1", "1", "2", "default"}[r.IntN(4)]}
@@ -26,14 +23,11 @@ func (w *sim) changeSetting(r *rand.Rand) {
 }
 
 // purges decides whether a deletion or a rollback bypasses the trash.
-func (w *sim) purges(r *rand.Rand) bool { return w.Map().AtLevel(3) && r.IntN(2) == 0 }
+func (w *sim) purges(r *rand.Rand) bool { return r.IntN(2) == 0 }
 
 // undelete brings a VDI or a snapshot back. The trash may lose an item at any time, by its age or
 // for want of space. But an item that is still there afterwards must not have been refused.
 func (w *sim) undelete(u *state.Undelete) bool {
-	if !w.Map().AtLevel(3) {
-		return false
-	}
 	res, err := w.try(&state.Command{Undelete: u})
 	w.event("undelete %s:%s: %v", u.Name, u.Snap, err)
 	if _, missing := u.Find(w.Map()); res.Code == state.Missing && missing == nil {

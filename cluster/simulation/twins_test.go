@@ -7,16 +7,7 @@ import (
 )
 
 // With twins, all blocks that clients fill have the same checksum, and a resync must tell
-// them apart by other means (R20). So must a replay (store rule 9). It cannot below level 6, and
-// seeds that begin there tear no write.
-
-// tearsNoWrite reports whether the seed has only the untorn kinds of faults.
-func (w *sim) tearsNoWrite() bool {
-	return w.has[twins] && w.beginning.level < 6
-}
-
-// untorn are the kinds of faults in which no disk loses a part of a write.
-var untorn = []string{"kill", "partition", "split", "isolate", "link", "pause", "resets", "slow", "loss", "bandwidth", "slow-logs", "starve", "refuse", "clients", "people", "restart"}
+// them apart by other means (R20). So must a replay (store rule 9).
 
 // word is what a write of a value repeats. For twins it is the value and then its checksum.
 func (w *sim) word(value uint64) uint64 {

@@ -64,7 +64,7 @@ func cluster(t *testing.T) *state.Map {
 		m = apply(t, m, state.Command{Register: r})
 		m = apply(t, m, state.Command{InService: &state.InService{Members: []state.Member{{Node: state.NodeID(i), Inc: 1}}}})
 	}
-	return apply(t, m, state.Command{Format: &state.Format{Cluster: "c", Copies: 2, PGs: 1, Level: 4}})
+	return apply(t, m, state.Command{Format: &state.Format{Cluster: "c", Copies: 2, PGs: 1, Level: state.NewestLevel}})
 }
 
 func (r *rig) agreed() *state.Map {

@@ -60,21 +60,10 @@ func (s *site) awaitDispute() {
 	s.readsNothingWrong("during the dispute")
 }
 
-func atLevel(p pool, level int) pool {
-	p.options.Level = level
-	return p
-}
-
-// atBothLevels runs a test where a force replaces whole groups, and where it restores blocks.
-func atBothLevels(t *testing.T, p pool, objects int, f func(*site)) {
-	t.Run("level 7", func(t *testing.T) { withSite(t, atLevel(p, 7), objects, f) })
-	t.Run("newest", func(t *testing.T) { withSite(t, p, objects, f) })
-}
-
 func TestR40CopyRefusesAResyncThatLacksItsWrites(t *testing.T) {
 	for name, fault := range map[string]func(*site, *world.Machine){"writes": (*site).forgetWrites, "objects": (*site).forgetObjects} {
 		t.Run(name, func(t *testing.T) {
-			atBothLevels(t, pair, 6, func(s *site) {
+			withSite(t, pair, 6, func(s *site) {
 				s.start(s.serveAlone(s.Machine(0), fault)...)
 				s.awaitDispute()
 				if time.Sleep(time.Minute); s.reports(health.JobStalled) {
@@ -82,11 +71,7 @@ func TestR40CopyRefusesAResyncThatLacksItsWrites(t *testing.T) {
 				}
 				s.Blackout()
 				s.awaitDispute()
-				want := "manual | manual force | force"
-				if s.Map().AtLevel(8) {
-					want = "force | manual force"
-				}
-				if f := s.finding(health.DataDisputed); stepsOf(f) != want {
+				if f := s.finding(health.DataDisputed); stepsOf(f) != "force | manual force" {
 					s.t.Errorf("the finding is %+v", f)
 				}
 				s.force()
@@ -98,7 +83,7 @@ func TestR40CopyRefusesAResyncThatLacksItsWrites(t *testing.T) {
 }
 
 func TestR40ForceChoosesADisputingCopyThatIsInDoubt(t *testing.T) {
-	atBothLevels(t, pair, 6, func(s *site) {
+	withSite(t, pair, 6, func(s *site) {
 		other := s.serveAlone(s.Machine(0), (*site).forgetWrites)[0]
 		s.damage(other, harmNamed("reach/missing"))
 		s.start(other)
@@ -110,7 +95,7 @@ func TestR40ForceChoosesADisputingCopyThatIsInDoubt(t *testing.T) {
 }
 
 func TestR40PersonMayKeepTheNewerWrites(t *testing.T) {
-	atBothLevels(t, pair, 6, func(s *site) {
+	withSite(t, pair, 6, func(s *site) {
 		healthy := s.serveAlone(s.Machine(0), (*site).forgetWrites)[0]
 		guest := s.guest()
 		disk := guest.Disk("vm")
@@ -132,7 +117,7 @@ func TestR40PersonMayKeepTheNewerWrites(t *testing.T) {
 
 // The copy has also missed the merge of a snapshot, and a backup of the faulty data.
 func TestR40CopyRefusesItsDeletion(t *testing.T) {
-	atBothLevels(t, pair, 6, func(s *site) {
+	withSite(t, pair, 6, func(s *site) {
 		s.snapshot("base")
 		s.checkpoint()
 		s.older[s.Machine(0)] = s.Machine(0).FS().Clone()
@@ -222,21 +207,6 @@ func TestR40GuardMovesToAnotherDrive(t *testing.T) {
 	})
 }
 
-func TestR40GuardsWhatWasWrittenBeforeTheUpgrade(t *testing.T) {
-	p := pair
-	p.options.Level = 6
-	withSite(t, p, 6, func(s *site) {
-		time.Sleep(10 * time.Second)
-		s.must(s.Raise(7))
-		time.Sleep(10 * time.Second)
-		for _, g := range s.Map().Groups {
-			if s.Machine(1).Node().Stores()[0].Group(objstore.GroupID(g.ID)).Flushed().IsZero() {
-				s.t.Errorf("group %d knows of no flush", g.ID)
-			}
-		}
-	})
-}
-
 func TestR40ForceIsNotDisputed(t *testing.T) {
 	withSite(t, pair, 6, func(s *site) {
 		var before [][]byte
@@ -269,14 +239,11 @@ func TestR40CopyOnASecondDriveDisputes(t *testing.T) {
 			s.start(m)
 			s.force()
 			time.Sleep(5 * time.Second)
-			if m.Disturb(nil); !s.Map().AtLevel(8) { // otherwise the choice has waited for the drive
-				s.awaitDispute()
-				s.force()
-			}
+			m.Disturb(nil) // the choice has waited for the drive
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
-			atBothLevels(t, twoDrives(), 12, func(s *site) {
+			withSite(t, twoDrives(), 12, func(s *site) {
 				m, faulty := s.Machine(1), s.Machine(0)
 				s.blackout()
 				s.forgetWrites(faulty)

@@ -221,32 +221,6 @@ func TestR40RestoreOutlastsAPowerCut(t *testing.T) {
 	})
 }
 
-func TestR40AdviceAtLevel7(t *testing.T) {
-	withSite(t, atLevel(pair, 7), 1, func(s *site) {
-		db := s.bystander("db")
-		healthy := s.lose(func() { s.expect(0, 1, s.put(0, 1)) })
-		db.write()
-		s.start(healthy...)
-		s.awaitDispute()
-		if r := s.finding(health.DataDisputed).Remedies; len(r) != 3 || r[0].Loses || !strings.Contains(r[0].Text, "sheep cluster upgrade") ||
-			!strings.Contains(r[2].Text, "ALL VDIs") {
-			s.t.Errorf("the remedies are %+v", r)
-		}
-		plan, err := s.contact().Admin().PreviewForce(s.Ctx, struct{}{})
-		if s.must(err); !slices.ContainsFunc(plan.Losses, func(l manage.Loss) bool { return l.VDI == "db" && l.Older > 0 }) {
-			s.t.Errorf("the preview hides what db would lose: %+v", plan)
-		}
-		s.must(s.Raise(8))
-		db.write()
-		if got := lossesOf(s.force()); got != "vm 1 0 0" {
-			s.t.Errorf("the force reports %s", got)
-		}
-		s.heal()
-		s.readsAll("after the force")
-		db.hasAll("after the force")
-	})
-}
-
 // Maps, backups and large zeros skip the objects of which the primary has nothing.
 func TestR40LostObjectIsNotVacant(t *testing.T) {
 	withSite(t, pair, 1, func(s *site) {
@@ -395,7 +369,7 @@ func TestR40PreviewOfCopiesThatCannotBeCompared(t *testing.T) {
 
 // The disputing node decides what a force does, and may stop or start while a person reads.
 func TestR40ForceDoesOnlyWhatWasConfirmed(t *testing.T) {
-	atBothLevels(t, pair, 1, func(s *site) {
+	withSite(t, pair, 1, func(s *site) {
 		faulty := s.membersOf(0)[0]
 		healthy := s.lose(func() { s.expect(0, 1, s.put(0, 1)) })
 		s.start(healthy...)

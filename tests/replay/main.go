@@ -5,7 +5,7 @@
 //	go run ./tests/replay -fresh 100 simulation      new seeds
 //	go run ./tests/replay -twice mirror 1-20         each seed twice; the traces must be equal
 //	go run ./tests/replay -schedules 20 robot 11     one seed under many orders of goroutines
-//	go run ./tests/replay simulation 7 -sim.level 5  flags after the seeds are the test's
+//	go run ./tests/replay simulation 7 -sim.level 11 flags after the seeds are the test's
 //
 // It builds the test once, with an overlay for Go's runtime (overlay.go), and starts a process for
 // each run. The installed Go is not changed. If the overlay does not fit it, the runs use the stock

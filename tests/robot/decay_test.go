@@ -128,7 +128,7 @@ func strikePlainClusters(t *testing.T) {
 		{name: "import", causes: causes{(*robot).killImport}},
 		{name: "history", causes: causes{(*robot).shortenHistory}},
 		{name: "mirror", causes: causes{func(r *robot) bool { r.addStandby(); return r.promoteStandby() }}},
-		{"old level", world.Options{Level: 4}, causes{(*robot).stayAtOldLevel}},
+		{"old level", world.Options{Level: state.OldestLevel}, causes{(*robot).stayAtOldLevel}},
 		{"NVMe", world.Options{NVMe: true}, causes{(*robot).troubleHosts}},
 	} {
 		t.Run(c.name, func(t *testing.T) {

@@ -82,11 +82,3 @@ func TestAnAcknowledgementLastsUntilTheFindingGetsWorseOrEnds(t *testing.T) {
 	})
 }
 
-func TestAnAcknowledgementNeedsLevel5(t *testing.T) {
-	Run(t, Options{Nodes: 1, Groups: 1, Level: 4}, func(t *testing.T, w *World) {
-		_, err := w.Machine(0).Admin().Acknowledge(w.Ctx, manage.AcknowledgeRequest{Code: "loss-not-survived", Seconds: 9, Reason: "x"})
-		if manage.ReasonOf(err) != manage.NeedsUpgrade {
-			t.Error(err)
-		}
-	})
-}

@@ -328,29 +328,27 @@ func TestE7RandomBadSectors(t *testing.T) {
 	}
 }
 
-// Bad sectors in two shards are repaired below level 4 too. Without room for the repair, every
-// block stays readable, and the repair follows when there is room.
-func TestE7RepairAtLevelThreeAndOnFullDrives(t *testing.T) {
-	for _, level := range []int{3, state.NewestLevel} {
-		Run(t, Options{Nodes: 4, Groups: 1, Level: level}, func(t *testing.T, w *World) {
-			v := w.sectorVDI(shardCode21)
-			v.spoil(0, 3)
-			v.spoil(1, 24)
-			for _, m := range w.Machines() {
-				m.FS().SetCapacity(m.FS().Used(), 1<<20)
-			}
-			w.Pass(5 * time.Second)
-			if _, named := v.check(); len(named) > 0 {
-				t.Errorf("the check on full drives calls blocks %v lost", named)
-			}
-			v.reads(nil, "on full drives")
-			for _, m := range w.Machines() {
-				m.FS().SetCapacity(0, 0)
-			}
-			w.Pass(time.Minute)
-			v.recovers(nil)
-		})
-	}
+// Without room for the repair of bad sectors in two shards, every block stays readable, and the
+// repair follows when there is room.
+func TestE7RepairOnFullDrives(t *testing.T) {
+	Run(t, Options{Nodes: 4, Groups: 1}, func(t *testing.T, w *World) {
+		v := w.sectorVDI(shardCode21)
+		v.spoil(0, 3)
+		v.spoil(1, 24)
+		for _, m := range w.Machines() {
+			m.FS().SetCapacity(m.FS().Used(), 1<<20)
+		}
+		w.Pass(5 * time.Second)
+		if _, named := v.check(); len(named) > 0 {
+			t.Errorf("the check on full drives calls blocks %v lost", named)
+		}
+		v.reads(nil, "on full drives")
+		for _, m := range w.Machines() {
+			m.FS().SetCapacity(0, 0)
+		}
+		w.Pass(time.Minute)
+		v.recovers(nil)
+	})
 }
 
 func (w *World) slowRebuilds() {

@@ -78,8 +78,8 @@ func TestMaintenanceMovesRolesAndPostponesTheRebuild(t *testing.T) {
 
 // All nodes ask at the same instant, each through itself.
 func TestSimultaneousRestartsTakeTurns(t *testing.T) {
-	for _, o := range []Options{{Nodes: 3}, {Nodes: 3, Level: 2}, {Nodes: 2}} {
-		t.Run(fmt.Sprintf("%d nodes, level %d", o.Nodes, o.Level), func(t *testing.T) {
+	for _, o := range []Options{{Nodes: 3}, {Nodes: 2}} {
+		t.Run(fmt.Sprint(o.Nodes, " nodes"), func(t *testing.T) {
 			Run(t, o, func(t *testing.T, w *World) {
 				turns := make(chan *Machine, o.Nodes)
 				var holders atomic.Int32
@@ -109,9 +109,6 @@ func TestSimultaneousRestartsTakeTurns(t *testing.T) {
 				if _, err := w.Machine(0).Admin().AwaitStatus(w.Ctx, manage.WaitRequest{Seconds: 60}); err != nil {
 					t.Fatal(err)
 				}
-				if slices.ContainsFunc(w.Map().VDIs, func(v *state.VDI) bool { return v.State != state.Deleted }) {
-					t.Error("a ticket is left")
-				}
 			})
 		})
 	}
@@ -134,35 +131,6 @@ func TestRestartDoesNotWaitForAMachineThatIsGone(t *testing.T) {
 		if check, err := next.Admin().StartMaintenance(w.Ctx, r); err != nil || check.OK {
 			t.Errorf("by force: %+v, %v", check, err)
 		}
-	})
-}
-
-func TestInterruptedWaitReturnsItsTicket(t *testing.T) {
-	Run(t, Options{Level: 2, Setup: named}, func(t *testing.T, w *World) {
-		client := w.Machine(2).Admin()
-		if _, err := client.StartMaintenance(w.Ctx, manage.MaintenanceRequest{Node: "host-n0"}); manage.ReasonOf(err) != manage.NeedsUpgrade {
-			t.Errorf("maintenance at level 2: %v", err)
-		}
-		if _, err := client.StartMaintenance(w.Ctx, manage.MaintenanceRequest{Node: "host-n0", Restart: true}); err != nil {
-			t.Fatal(err)
-		}
-		ctx, cancel := context.WithCancel(w.Ctx)
-		var wg sync.WaitGroup
-		wg.Go(func() {
-			client.StartMaintenance(ctx, manage.MaintenanceRequest{Node: "host-n1", Restart: true, Wait: 60})
-		})
-		w.Until(5*time.Second, "the second node queues", func() bool { return len(manage.MaintenanceOf(w.Map())) == 2 })
-		w.Pass(1500 * time.Millisecond)
-		cancel()
-		wg.Wait()
-		if _, err := client.EndMaintenance(w.Ctx, manage.NodeRequest{Node: "host-n0"}); err != nil {
-			t.Fatal(err)
-		}
-		w.Until(5*time.Second, "no ticket is left", func() bool { return len(manage.MaintenanceOf(w.Map())) == 0 })
-		if err := w.Raise(3); err != nil {
-			t.Fatal(err)
-		}
-		awaitNames(w)
 	})
 }
 

@@ -92,8 +92,8 @@ func (k *mistake) returned(t *testing.T, w *World) {
 // TestN6MistakenRescueStopsNobody: the majority and its client continue, also when its nodes
 // restart. The rescued node returns by the command that both sides name.
 func TestN6MistakenRescueStopsNobody(t *testing.T) {
-	for _, o := range []Options{{}, {Secure: true}, {Level: 2}} {
-		t.Run(fmt.Sprintf("level %d, secure %v", o.Level, o.Secure), func(t *testing.T) {
+	for _, o := range []Options{{}, {Secure: true}} {
+		t.Run(fmt.Sprint("secure ", o.Secure), func(t *testing.T) {
 			Run(t, o, func(t *testing.T, w *World) {
 				k := w.rescueByMistake(t)
 				if i := slices.IndexFunc(k.preview.VDIs, func(v rescue.VDI) bool { return v.Fate != rescue.Unconfirmed }); i >= 0 {

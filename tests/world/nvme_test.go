@@ -346,22 +346,16 @@ func TestNV9AHostIsReportedBeforeItsTurn(t *testing.T) {
 	})
 }
 
-func TestExportsBeginAtLevelFourAndMeetFullDrives(t *testing.T) {
-	Run(t, Options{NVMe: true, Level: 3}, func(t *testing.T, w *World) {
+func TestExportsMeetFullDrives(t *testing.T) {
+	Run(t, Options{NVMe: true}, func(t *testing.T, w *World) {
 		w.Create("db", 1<<30)
-		_, err := w.Machine(0).Admin().GrantHost(w.Ctx, manage.GrantHostRequest{Name: "db", Host: w.NVMeHost(1).NQN})
-		if manage.ReasonOf(err) != manage.NeedsUpgrade {
-			t.Fatalf("a grant at level 3: %v", err)
-		}
-		if err := w.Raise(4); err != nil {
-			t.Fatal(err)
-		}
 		d := connect(w, 1)
-		d.works(time.Minute, 1, "after the upgrade")
+		d.works(time.Minute, 1, "at first")
 		for _, m := range w.Machines() {
 			m.FS().SetCapacity(1, 0)
 		}
 		w.Pass(time.Second)
+		var err error
 		for object := uint64(1); object < 100 && !errors.Is(err, syscall.ENOSPC); object++ {
 			err = d.write(time.Minute, object*client.ObjectSize, 2)
 		}

@@ -25,6 +25,13 @@ func (w *World) TryOffline(machines ...*Machine) (*offline.View, error) {
 	return offline.Open(w.Ctx, dirs, w.log("offline"))
 }
 
+// DropSavedMaps leaves a stopped machine its map only in raft's log, as releases before 0.3 did.
+func (m *Machine) DropSavedMaps() {
+	for _, dir := range m.Dirs() {
+		m.FS().Remove(dir + "/epoch/map")
+	}
+}
+
 // OfflineDirs are the machine's drives for offline.Open. The first has the raft log. A machine
 // whose daemon never ran has none.
 func (m *Machine) OfflineDirs() (dirs []offline.Dir) {

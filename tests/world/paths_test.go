@@ -220,7 +220,7 @@ func TestRestartCausesNoSwitch(t *testing.T) {
 }
 
 func TestPeerAddressesAreAdoptedAndGivenUp(t *testing.T) {
-	Run(t, Options{Level: 3}, func(t *testing.T, w *World) {
+	Run(t, Options{}, func(t *testing.T, w *World) {
 		restart := func(m *Machine, setup func(*daemon.Options)) {
 			m.Stop()
 			m.Setup = setup
@@ -230,13 +230,6 @@ func TestPeerAddressesAreAdoptedAndGivenUp(t *testing.T) {
 		}
 		for _, m := range w.Machines() {
 			restart(m, func(o *daemon.Options) { o.Node.PeerListen = m.PeerListen() })
-		}
-		if addrs := w.Map().Nodes[0].PeerAddrs; addrs != nil {
-			t.Fatalf("at level 3 the map has %v", addrs)
-		}
-		expectDoctor(t, w, "not used below level 4")
-		if err := w.Raise(4); err != nil {
-			t.Fatal(err)
 		}
 		w.Until(5*time.Second, "the nodes use the peer network", func() bool { return onPeerNetwork(w.Machines()...) })
 		report := expectDoctor(t, w, "all nodes have a peer address")

@@ -146,7 +146,7 @@ func TestOnlyDrivesOfAllNodesPause(t *testing.T) {
 
 // Release 0.4 has recorded only that a drive failed, and why.
 func TestDriveThatFailedUnderRelease04ComesBack(t *testing.T) {
-	Run(t, Options{Disks: 3, Copies: 1, Level: 4}, func(t *testing.T, w *World) {
+	Run(t, Options{Disks: 3, Copies: 1}, func(t *testing.T, w *World) {
 		w.Create("alpha", 64<<20)
 		disk := w.Program("guest").Disk("alpha")
 		disk.fill("sheep")

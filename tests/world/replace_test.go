@@ -396,10 +396,3 @@ func TestReplaceRefusesTheWrongOrder(t *testing.T) {
 	})
 }
 
-func TestReplaceNeedsLevel3(t *testing.T) {
-	Run(t, Options{Disks: 2, Level: 2}, func(t *testing.T, w *World) {
-		m := w.Machine(1)
-		m.LoseFirstDir()
-		m.refuses(m.StartReplacing, "needs cluster level 3")
-	})
-}

@@ -117,7 +117,7 @@ func wantRefusal(t *testing.T, err error, words string) {
 // TestRescueFromOneOfThree: a client's unflushed writes, a snapshot and its origin survive the loss
 // of two nodes, and two new nodes make the cluster healthy again.
 func TestRescueFromOneOfThree(t *testing.T) {
-	for _, o := range []Options{{}, {Secure: true}, {Level: 2, Secure: true}, {Level: 1}} {
+	for _, o := range []Options{{}, {Secure: true}, {Level: state.OldestLevel}} {
 		t.Run(fmt.Sprintf("level %d, secure %v", o.Level, o.Secure), func(t *testing.T) {
 			Run(t, o, func(t *testing.T, w *World) {
 				survivor, lost := w.Machine(1), w.Others(w.Machine(1))
@@ -140,7 +140,7 @@ func TestRescueFromOneOfThree(t *testing.T) {
 					t.Errorf("preview %+v", p)
 				}
 				m := w.Map()
-				if !state.Related(m.Cluster, before.Cluster) || !m.AtLevel(3) || m.OriginOf(m.VDI(vid)) != before.OriginOf(before.VDI(vid)) {
+				if !state.Related(m.Cluster, before.Cluster) || m.Level() != before.Level() || m.OriginOf(m.VDI(vid)) != before.OriginOf(before.VDI(vid)) {
 					t.Errorf("cluster %s at level %d, origin %s; before %s", m.Cluster, m.Level(), m.OriginOf(m.VDI(vid)), before.Cluster)
 				}
 				monday.areOn(survivor, "vm:monday", "on the lone survivor")
@@ -327,9 +327,9 @@ func TestN5LateNodeBringsItsCopies(t *testing.T) {
 	}
 }
 
-// TestN5UnknownLayersAreKept: at level 2 a replica's data may be ahead of its log.
+// TestN5UnknownLayersAreKept: a replica of release 0.2 may have data that is ahead of its log.
 func TestN5UnknownLayersAreKept(t *testing.T) {
-	Run(t, Options{Level: 2, MinCopies: 1}, func(t *testing.T, w *World) {
+	Run(t, Options{MinCopies: 1}, func(t *testing.T, w *World) {
 		survivor := w.Machine(0)
 		w.createStriped("vm")
 		storeStripes(t, survivor, "vm", 1)
@@ -346,6 +346,7 @@ func TestN5UnknownLayersAreKept(t *testing.T) {
 			t.Fatal(err)
 		}
 		survivor.FS().Remove("/disk0/epoch/applied.json")
+		survivor.DropSavedMaps()
 		survivor.Start()
 		w.Pass(time.Second)
 

@@ -149,20 +149,9 @@ func TestRescueUndoesARotationThatTheSurvivorMissed(t *testing.T) {
 	})
 }
 
-func TestAnUpgradedClusterKeepsLoopbackOpenAndThenRotates(t *testing.T) {
-	Run(t, Options{Secure: true, Level: 2}, func(t *testing.T, w *World) {
+func TestRotationAsksFirst(t *testing.T) {
+	Run(t, Options{Secure: true}, func(t *testing.T, w *World) {
 		root := w.Machine(0).Admin()
-		_, errRotate := root.RotateAuthority(w.Ctx, manage.RotateRequest{})
-		_, errClose := root.Secure(w.Ctx, manage.SecurityRequest{Loopback: "closed"})
-		if manage.ReasonOf(errRotate) != manage.NeedsUpgrade || manage.ReasonOf(errClose) != manage.NeedsUpgrade {
-			t.Fatalf("at level 2: %v; %v", errRotate, errClose)
-		}
-		if err := w.Raise(3); err != nil {
-			t.Fatal(err)
-		}
-		if sec, err := root.Security(w.Ctx); err != nil || sec.Loopback != "open" {
-			t.Errorf("after the upgrade: %+v, %v", sec, err)
-		}
 		asked := ""
 		refusing := root.Observed(manage.Observer{Confirm: func(n manage.Notice) error { asked = n.Text; return context.Canceled }})
 		if _, err := refusing.RotateAuthority(w.Ctx, manage.RotateRequest{}); err != context.Canceled || !strings.Contains(asked, "will be replaced") || w.Map().Trust.Next != nil {

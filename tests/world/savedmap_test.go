@@ -37,18 +37,3 @@ func TestEveryDriveKeepsTheMapWithoutSecrets(t *testing.T) {
 	})
 }
 
-// An older program may still be started at level 2, and would leave the copy to go stale.
-func TestNoMapIsSavedBelowLevelThree(t *testing.T) {
-	world.Run(t, world.Options{Level: 2}, func(t *testing.T, w *world.World) {
-		m := w.Machine(0)
-		w.Pass(15 * time.Second)
-		if _, _, err := nodedir.ReadSavedMap(m.Dirs()[0], m.FS()); !errors.Is(err, fs.ErrNotExist) {
-			t.Fatalf("at level 2: %v", err)
-		}
-		w.Raise(3)
-		w.Until(3*time.Second, "the map is saved", func() bool {
-			_, _, err := nodedir.ReadSavedMap(m.Dirs()[0], m.FS())
-			return err == nil
-		})
-	})
-}

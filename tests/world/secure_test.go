@@ -48,7 +48,7 @@ func TestSecureWorld(t *testing.T) {
 }
 
 func TestWorldsBeginAtEveryLevel(t *testing.T) {
-	for _, o := range []Options{{Level: 1}, {Level: 2}, {Level: 2, Secure: true}} {
+	for _, o := range []Options{{Level: state.OldestLevel}, {Level: state.OldestLevel, Secure: true}} {
 		t.Run(fmt.Sprint(o.Level, o.Secure), func(t *testing.T) {
 			Run(t, o, func(t *testing.T, w *World) {
 				for level := o.Level; level <= state.NewestLevel; level++ {

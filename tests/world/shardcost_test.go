@@ -116,30 +116,28 @@ func TestShardWorkFollowsTheChange(t *testing.T) {
 
 // Each primary stops with a dead stripe that it has not deleted. The next one has to find it.
 func TestANewPrimaryFindsDeadStripes(t *testing.T) {
-	for _, level := range []int{3, 4} {
-		Run(t, Options{Groups: 1, Level: level, LoseUnsynced: true}, func(t *testing.T, w *World) {
-			v := w.sharded("vm", shardCode12, 3)
-			away := w.Machine(2)
-			away.Kill()
-			d := w.Machine(0).Disk("vm")
-			if err := errors.Join(d.ZeroAt(2*objstore.ObjectSize, objstore.ObjectSize), d.Close()); err != nil {
+	Run(t, Options{Groups: 1, LoseUnsynced: true}, func(t *testing.T, w *World) {
+		v := w.sharded("vm", shardCode12, 3)
+		away := w.Machine(2)
+		away.Kill()
+		d := w.Machine(0).Disk("vm")
+		if err := errors.Join(d.ZeroAt(2*objstore.ObjectSize, objstore.ObjectSize), d.Close()); err != nil {
+			t.Fatal(err)
+		}
+		w.Pass(5 * time.Second)
+		for _, m := range w.Others(away) { // the end of the record has to survive
+			if err := m.Node().Stores()[0].Checkpoint(); err != nil {
 				t.Fatal(err)
 			}
-			w.Pass(5 * time.Second)
-			for _, m := range w.Others(away) { // the end of the record has to survive
-				if err := m.Node().Stores()[0].Checkpoint(); err != nil {
-					t.Fatal(err)
-				}
-			}
-			if n := len(v.files()); n != 6 {
-				t.Fatalf("%d of 6 shards are left for the older copy", n)
-			}
-			w.Blackout()
-			v.objects = v.objects[:2]
-			v.awaitComplete(fmt.Sprint("at level ", level))
-			v.holds("in the end")
-		})
-	}
+		}
+		if n := len(v.files()); n != 6 {
+			t.Fatalf("%d of 6 shards are left for the older copy", n)
+		}
+		w.Blackout()
+		v.objects = v.objects[:2]
+		v.awaitComplete("after the blackout")
+		v.holds("in the end")
+	})
 }
 
 // A holder needs longer for a listing than a call may take, until the folder is in its cache.

@@ -224,21 +224,6 @@ func TestATenantUsesNVMeWithTheSecretsOfItsHost(t *testing.T) {
 	})
 }
 
-func TestTenantsNeedLevel4(t *testing.T) {
-	Run(t, Options{Secure: true, Level: 3, Nodes: 1, Groups: 4}, func(t *testing.T, w *World) {
-		root := w.Machine(0).Admin()
-		_, errTenant := root.CreateTenant(w.Ctx, manage.CreateTenantRequest{Name: "acme"})
-		_, errUser := root.CreateUser(w.Ctx, manage.CreateUserRequest{User: "ann", Tenant: "acme"})
-		if manage.ReasonOf(errTenant) != manage.NeedsUpgrade || manage.ReasonOf(errUser) != manage.NeedsUpgrade {
-			t.Errorf("at level 3: %v; %v", errTenant, errUser)
-		}
-		if err := w.Raise(4); err != nil {
-			t.Fatal(err)
-		}
-		must(w.addTenant("acme", state.Quota{}).admin(w.Machine(0)).CreateVDI(w.Ctx, manage.CreateRequest{Name: "acme.a", Size: 512}))
-	})
-}
-
 // BenchmarkTenantCreate creates VDIs by HTTP in a cluster of 100 tenants with 100 VDIs each. The
 // operator and the tenant take turns, so that both meet the same map and the same load.
 func BenchmarkTenantCreate(b *testing.B) {

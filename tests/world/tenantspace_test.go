@@ -221,19 +221,3 @@ func TestATenantAboveItsLimit(t *testing.T) {
 	})
 }
 
-func TestTermsNeedLevel5(t *testing.T) {
-	Run(t, Options{Secure: true, Level: 4, Nodes: 1, Groups: 4}, func(t *testing.T, w *World) {
-		w.addTenant("acme", state.Quota{})
-		for _, r := range []manage.QuotaRequest{{Quota: state.Quota{Stored: new(uint64(1))}}, {Terms: &manage.Terms{MaySet: &[]string{}}}} {
-			r.Name = "acme"
-			if _, err := w.Machine(0).Admin().SetQuota(w.Ctx, r); manage.ReasonOf(err) != manage.NeedsUpgrade {
-				t.Errorf("at level 4: %v", err)
-			}
-		}
-		w.Pass(10 * time.Second)
-		if err := w.Raise(5); err != nil {
-			t.Fatal(err)
-		}
-		w.Until(time.Minute, "the tenant is measured", func() bool { return w.Map().Tenant("acme").Holds != nil })
-	})
-}

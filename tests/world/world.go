@@ -31,8 +31,8 @@ type Options struct {
 	Level    int  // at which the cluster begins; the newest. World.Raise raises it.
 	LevelOne bool // nodes hide their level, as HideLevels has it, and the cluster begins at level 1
 
-	// Secure makes a secure cluster, at level 2 or above. Blank nodes are joined to it when they
-	// start. Machine.Admin acts as root on that machine, programs and guests as User.
+	// Secure makes a secure cluster. Blank nodes are joined to it when they start.
+	// Machine.Admin acts as root on that machine, programs and guests as User.
 	Secure bool
 
 	// Tenant, if set, is a tenant of the secure cluster. User belongs to it, and so has only the

@@ -354,15 +354,3 @@ func TestNodesDieMeanwhile(t *testing.T) {
 	})
 }
 
-// TestLevelOne: backups are made at every level, and restored from level 2 on.
-func TestLevelOne(t *testing.T) {
-	world.Run(t, world.Options{LevelOne: true}, func(t *testing.T, w *world.World) {
-		w.Create("alpha", 8<<20)
-		fill(t, w, "alpha", 0, 1<<20, 1)
-		w.Snapshot("alpha", "one")
-		fill(t, w, "alpha", 0, 4096, 2)
-		w.Snapshot("alpha", "two")
-		save(t, w, "alpha", "two", "one")
-		refused(t, w, "copy", save(t, w, "alpha", "one", ""), nil, "`sheep cluster upgrade` raises it")
-	})
-}

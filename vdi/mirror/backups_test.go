@@ -125,16 +125,6 @@ func (s *site) handOver() {
 	s.ok(err)
 }
 
-// atLevels is small for clusters at the first level with mirrors, and at the next.
-func atLevels(t *testing.T, f func(a, b *site)) {
-	for _, level := range []int{3, 4} {
-		t.Run(fmt.Sprint("level ", level), func(t *testing.T) {
-			o := world.Options{Nodes: 1, Trash: true, Level: level}
-			twoSites(t, o, o, f)
-		})
-	}
-}
-
 func TestBackupToTheOtherSiteLeavesTheSetAlone(t *testing.T) {
 	small(t, func(a, b *site) {
 		refused := func(from *site, names ...string) {
@@ -260,7 +250,7 @@ func TestStaleCopyIsNotPromotedUnderItsName(t *testing.T) {
 		"end": func(_, b *site) error { _, err := b.operator().EndMirror(b.w.Ctx, request); return err },
 	} {
 		t.Run(name, func(t *testing.T) {
-			atLevels(t, func(a, b *site) {
+			small(t, func(a, b *site) {
 				a.create("db", object)
 				a.create("log", object)
 				a.write("db", 0, noise(1, 4096))
@@ -296,7 +286,7 @@ func TestUndeleteReportsAVDIOutsideItsSet(t *testing.T) {
 }
 
 func TestStandbyDecidesOnItsBackups(t *testing.T) {
-	atLevels(t, func(a, b *site) {
+	small(t, func(a, b *site) {
 		selects := func(want ...string) {
 			a.Helper()
 			if got, _ := archive.Select(b.m(), nil); !slices.Equal(got, want) {
@@ -317,29 +307,11 @@ func TestStandbyDecidesOnItsBackups(t *testing.T) {
 		if never := archive.NeverBackedUp(b.m(), folders, time.Hour); !slices.Equal(never, []string{"db"}) {
 			a.Errorf("%q count as never backed up", never)
 		}
-		if b.m().AtLevel(4) {
 			b.configure("log", state.BackupSetting, "false")
 			b.pull(mirror.Idle)
 			a.write("log", 0, noise(1, 4096))
 			b.pull(mirror.Updated)
 			selects("db")
-			return
-		}
-		// Older programs at both sites bring the setting along.
-		v := b.service()
-		defer v.kill()
-		propose := v.Propose
-		v.Propose = func(ctx context.Context, cmd *state.Command) (state.Result, error) {
-			if cmd.MirrorUpdate != nil {
-				cmd.MirrorUpdate.VDIs[0].Settings = map[string]string{state.BackupSetting: "false"}
-			}
-			return propose(ctx, cmd)
-		}
-		a.write("db", 0, noise(1, 4096))
-		a.ok(v.once().Err)
-		selects("log")
-		b.pull(mirror.Updated)
-		selects("db", "log")
 	})
 }
 

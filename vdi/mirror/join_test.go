@@ -140,22 +140,6 @@ func TestJoiningVDIIsRenamedAndDeleted(t *testing.T) {
 	})
 }
 
-// At level 3 the set waits for the new VDI, and says so.
-func TestFirstCopyAtLevel3(t *testing.T) {
-	twoSites(t, world.Options{Nodes: 1, Level: 3}, world.Options{Nodes: 1}, func(a, b *site) {
-		_, err := b.admin().KeepMirror(b.w.Ctx, manage.KeepRequest{Set: set, Rule: "none"})
-		if manage.ReasonOf(err) != manage.UnknownMirror {
-			a.Errorf("a rule for no set: %v", err)
-		}
-		defer joinBig(a, b, 2).kill()
-		if st := b.status(); st.Condition != manage.MirrorNoCopy {
-			a.Errorf("the standby is %s", st.Condition)
-		}
-		await(b, "it has joined", func() bool { return b.status().Condition == manage.MirrorOK })
-		b.equal("big")
-	})
-}
-
 func TestStandbyNeedsRoomForOneRound(t *testing.T) {
 	small(t, func(a, b *site) {
 		const size = 6 * object

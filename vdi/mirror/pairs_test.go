@@ -72,8 +72,8 @@ type pairs struct {
 }
 
 // TestSimulationOfPairs uses every ordered pair of features on a mirrored VDI, each at either site.
-// The seed decides the first of the two, the level, where rounds come between, and how the set
-// moves afterwards.
+// The seed decides the first of the two, where rounds come between, and how the set moves
+// afterwards.
 func TestSimulationOfPairs(t *testing.T) {
 	uses := allUses()
 	n := uint64(len(uses))
@@ -81,7 +81,7 @@ func TestSimulationOfPairs(t *testing.T) {
 		first := uses[seed%n]
 		t.Log("the first use is", first.name)
 		r := rand.New(rand.NewPCG(seed/n, seed%n))
-		o := world.Options{Seed: seed / n, Nodes: 1, Trash: true, Level: 3 + r.IntN(2)}
+		o := world.Options{Seed: seed / n, Nodes: 1, Trash: true}
 		twoSites(t, o, o, func(a, b *site) {
 			p := &pairs{T: a.T, r: r, a: a, b: b, v: b.service()}
 			defer p.v.kill()

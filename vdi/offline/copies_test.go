@@ -124,7 +124,7 @@ func TestBadBlocksComeFromOtherCopies(t *testing.T) {
 
 // TestOlderCopies reads a node's data by a map that went on without it, and merged snapshots.
 func TestOlderCopies(t *testing.T) {
-	run(t, world.Options{Level: 2}, func(t *testing.T, r *rig) {
+	run(t, world.Options{}, func(t *testing.T, r *rig) {
 		r.create("vm")
 		for _, tag := range []string{"a", "b"} {
 			r.write("vm")
@@ -140,6 +140,7 @@ func TestOlderCopies(t *testing.T) {
 		r.merge("vm", "a")
 		r.merge("vm", "c") // the layer that the old node knows as the working VDI
 		r.stop()
+		r.dropSavedMaps()
 		r.holdsAll(r.open(old.OfflineDirs(), newer.OfflineDirs()))
 		holds(t, r.open(old.OfflineDirs()), "vm", offline.Options{}, then)
 
@@ -167,7 +168,7 @@ func TestOlderCopies(t *testing.T) {
 
 // TestOlderCopyKeepsARolledBackLayerOut: the old node has data that a rollback has discarded.
 func TestOlderCopyKeepsARolledBackLayerOut(t *testing.T) {
-	run(t, world.Options{Level: 2}, func(t *testing.T, r *rig) {
+	run(t, world.Options{}, func(t *testing.T, r *rig) {
 		r.create("vm")
 		r.write("vm")
 		r.snapshot("vm", "a")
@@ -177,6 +178,7 @@ func TestOlderCopyKeepsARolledBackLayerOut(t *testing.T) {
 		r.Propose(&state.Command{Rollback: &state.Rollback{Name: "vm", Snap: "a"}})
 		r.Until(time.Minute, "the old layer is collected", func() bool { return r.Map().VDI(discarded) == nil })
 		r.stop()
+		r.dropSavedMaps()
 		view := r.open(r.Machine(0).OfflineDirs(), logOf(r.Machine(1)))
 		holds(t, view, "vm:a", offline.Options{}, r.want["vm:a"])
 		fails(t, view, "vm", offline.Options{Stale: true}, "no map shows")

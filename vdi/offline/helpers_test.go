@@ -38,9 +38,6 @@ type rig struct {
 func run(t *testing.T, o world.Options, f func(t *testing.T, r *rig)) {
 	o.Groups = cmp.Or(o.Groups, 4)
 	world.Run(t, o, func(t *testing.T, w *world.World) {
-		if w.Map().AtLevel(3) { // so that deleted snapshots are merged
-			w.Propose(&state.Command{Set: &state.Set{Key: "trash-time", Value: "0s"}})
-		}
 		f(t, &rig{w, t, w.Program("guest"), map[string][]byte{}, rand.New(rand.NewPCG(1, 2))})
 	})
 }
@@ -112,6 +109,12 @@ func (r *rig) leave(m *world.Machine) {
 func (r *rig) stop() {
 	r.Pass(1100 * time.Millisecond)
 	r.Kill(world.Vanish)
+}
+
+func (r *rig) dropSavedMaps() {
+	for _, m := range r.Machines() {
+		m.DropSavedMaps()
+	}
 }
 
 // open opens directories until the test ends.

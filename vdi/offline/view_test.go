@@ -25,7 +25,7 @@ import (
 // TestEachNodeAloneHasEveryFlushedWrite cuts the power right after the last flush, so the writes
 // are only in the journals.
 func TestEachNodeAloneHasEveryFlushedWrite(t *testing.T) {
-	for level := 1; level <= state.NewestLevel; level++ {
+	for level := state.OldestLevel; level <= state.NewestLevel; level++ {
 		t.Run(fmt.Sprint("level ", level), func(t *testing.T) {
 			run(t, world.Options{Level: level, Disks: 2}, func(t *testing.T, r *rig) {
 				r.create("vm")
@@ -134,13 +134,14 @@ func TestTrashIsRead(t *testing.T) {
 }
 
 func TestRefusals(t *testing.T) {
-	run(t, world.Options{Nodes: 1, Level: 2}, func(t *testing.T, r *rig) {
+	run(t, world.Options{Nodes: 1}, func(t *testing.T, r *rig) {
 		m := r.Machine(0)
 		r.create("vm")
 		if _, err := r.TryOffline(m); !errors.Is(err, objstore.ErrLocked) {
 			t.Errorf("a running node: %v", err)
 		}
 		r.stop()
+		r.dropSavedMaps()
 		view := r.Offline(m)
 		if _, err := read(t, view, "vm:none", offline.Options{}); !errors.Is(err, fs.ErrNotExist) {
 			t.Errorf("an unknown snapshot: %v", err)
@@ -196,7 +197,7 @@ func TestOneDriveIsReadByItsSavedMap(t *testing.T) {
 
 // TestNewerLayersAreNeverGuessed reads drives by a map from before a snapshot.
 func TestNewerLayersAreNeverGuessed(t *testing.T) {
-	run(t, world.Options{Level: 2}, func(t *testing.T, r *rig) {
+	run(t, world.Options{}, func(t *testing.T, r *rig) {
 		r.create("vm")
 		r.write("vm")
 		r.create("other")
@@ -208,6 +209,7 @@ func TestNewerLayersAreNeverGuessed(t *testing.T) {
 		r.write("vm")
 		vid := r.Map().Working("vm").Vid
 		r.stop()
+		r.dropSavedMaps()
 
 		view := r.open(r.Machine(0).OfflineDirs(), withoutLog(r.Machine(1)))
 		warns(t, view, "written after the cluster map")
@@ -260,7 +262,7 @@ func TestFamilyInTransfer(t *testing.T) {
 // TestTransferThatTheMapMissed reads drives by a map from before the family changed its pool. The
 // old groups are then consistent and empty.
 func TestTransferThatTheMapMissed(t *testing.T) {
-	run(t, world.Options{Level: 2}, func(t *testing.T, r *rig) {
+	run(t, world.Options{}, func(t *testing.T, r *rig) {
 		r.create("vm")
 		r.write("vm")
 		r.leave(r.Machine(0))
@@ -269,6 +271,7 @@ func TestTransferThatTheMapMissed(t *testing.T) {
 		r.Propose(&state.Command{AlterCopy: &state.AlterCopy{Name: "vm", Copies: 2}})
 		r.Until(time.Minute, "the transfer ends", func() bool { return r.Map().Working("vm").Pool == 1 })
 		r.stop()
+		r.dropSavedMaps()
 		view := r.open(r.Machine(0).OfflineDirs(), withoutLog(r.Machine(1)))
 		fails(t, view, "vm", offline.Options{}, "the cluster went on")
 		holds(t, view, "vm", offline.Options{Stale: true}, r.want["vm"])

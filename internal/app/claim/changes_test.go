@@ -13,13 +13,9 @@ import (
 	"github.com/sheepdog-go/sheepdog/tests/world"
 )
 
-// bothWays runs a test with and without --direct, at the newest level.
+// bothWays is eachWay in a subtest.
 func bothWays(t *testing.T, name string, f func(t *testing.T, r rig)) {
-	for _, direct := range []bool{false, true} {
-		t.Run(fmt.Sprintf("%s,direct=%v", name, direct), func(t *testing.T) {
-			run(t, world.Options{Nodes: 1, Groups: 4}, direct, f)
-		})
-	}
+	t.Run(name, func(t *testing.T) { eachWay(t, f) })
 }
 
 func (r rig) stamp() string { return r.Machine(0).Node().Map().Stamp(r.vm()) }

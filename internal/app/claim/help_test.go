@@ -432,14 +432,12 @@ type rig struct {
 	a, b *host
 }
 
-// eachWay runs a test with and without --direct, at the newest level and at the one before claims.
+// eachWay runs a test with and without --direct.
 func eachWay(t *testing.T, f func(t *testing.T, r rig)) {
-	for _, level := range []int{5, state.NewestLevel} {
-		for _, direct := range []bool{false, true} {
-			t.Run(fmt.Sprintf("level=%d,direct=%v", level, direct), func(t *testing.T) {
-				run(t, world.Options{Nodes: 1, Groups: 4, Level: level}, direct, f)
-			})
-		}
+	for _, direct := range []bool{false, true} {
+		t.Run(fmt.Sprint("direct=", direct), func(t *testing.T) {
+			run(t, world.Options{Nodes: 1, Groups: 4}, direct, f)
+		})
 	}
 }
 

@@ -12,13 +12,10 @@ import (
 )
 
 func TestG12ReadOnlyDiskIsNotReplaced(t *testing.T) {
-	for _, event := range []string{"start", "hot plug", "restart", "kill", "expiry", "upgrade", "unlock"} {
+	for _, event := range []string{"start", "hot plug", "restart", "kill", "expiry", "unlock"} {
 		t.Run(event, func(t *testing.T) {
 			o, use := world.Options{Nodes: 1, Groups: 4}, asCD
-			switch event {
-			case "upgrade":
-				o.Level = 8
-			case "hot plug":
+			if event == "hot plug" {
 				use = unlisted
 			}
 			run(t, o, false, func(t *testing.T, r rig) {
@@ -33,8 +30,6 @@ func TestG12ReadOnlyDiskIsNotReplaced(t *testing.T) {
 					r.a.start().connect()
 				case "expiry":
 					r.Propose(&state.Command{CloseSess: &state.CloseSess{ID: r.Map().Sessions[0].ID, Silent: true}})
-				case "upgrade":
-					err = r.Raise(9)
 				case "unlock":
 					_, err = r.Machine(0).Admin().UnlockVDI(r.Ctx, manage.VDIRequest{Name: "vm"})
 				}

@@ -21,7 +21,7 @@ func TestG1ClaimEndsWithItsGuest(t *testing.T) {
 	eachWay(t, func(t *testing.T, r rig) {
 		g := r.a.mustBoot()
 		g.works(0, 'A')
-		if s := r.writer(); r.Machine(0).Node().Map().AtLevel(6) && s.Guest != fmt.Sprintf("qemu %d on a", g.pid) {
+		if s := r.writer(); s.Guest != fmt.Sprintf("qemu %d on a", g.pid) {
 			t.Errorf("the session names the guest %q", s.Guest)
 		}
 		g.conn.Close() // its process lives on
@@ -310,7 +310,7 @@ func TestClaimsAtRandom(t *testing.T) {
 	tier.Long(t)
 	for seed := range uint64(24) {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
-			run(t, world.Options{Groups: 4, Level: []int{5, 6, state.NewestLevel}[seed%3]}, seed%4 >= 2, func(t *testing.T, r rig) {
+			run(t, world.Options{Groups: 4}, seed%4 >= 2, func(t *testing.T, r rig) {
 				random, here, there := rand.New(rand.NewPCG(seed, 0)), r.a, r.b
 				g, last := here.mustBoot(), byte(0)
 				var fenced []*guest

@@ -106,18 +106,3 @@ func FuzzParsers(f *testing.F) {
 	})
 }
 
-func TestReplacedByOlder(t *testing.T) {
-	running := filepath.Join(t.TempDir(), "running")
-	if err := os.WriteFile(running, nil, 0o600); err != nil {
-		t.Fatal(err)
-	}
-	for version, want := range map[string]bool{"0.5.0": true, "0.3.0-dev": true, "devel": true, "0.6.0-dev": false, "0.10.0": false, "1.0.5": false} {
-		path := filepath.Join(t.TempDir(), "sheep-nbd")
-		if err := os.WriteFile(path, []byte("#!/bin/sh\necho sheep-nbd version "+version+"\n"), 0o700); err != nil {
-			t.Fatal(err)
-		}
-		if got := replacedByOlder(t.Context(), running, path); got != want || replacedByOlder(t.Context(), path, path) {
-			t.Errorf("version %s: %v", version, got)
-		}
-	}
-}

@@ -293,7 +293,7 @@ func TestDC4OnlyRootAndTheSameUserAreTrusted(t *testing.T) {
 }
 
 func FuzzOffer(f *testing.F) {
-	for _, seed := range []string{`{"offer":{"version":1,"target":"vm1"}}`, `{"offer":{"version":3}}`, `{"conn":1}`, `[`} {
+	for _, seed := range []string{`{"offer":{"version":2,"target":"vm1"}}`, `{"offer":{"version":3}}`, `{"conn":1}`, `[`} {
 		f.Add([]byte(seed))
 	}
 	f.Fuzz(func(t *testing.T, packet []byte) {
@@ -301,7 +301,7 @@ func FuzzOffer(f *testing.F) {
 		theirs.Write(packet[:min(len(packet), noteMax)])
 		theirs.Close()
 		s := &Server{open: func(Offer, func() bool) (Export, error) { return nil, nil }}
-		if offer, _, err := s.welcome(&wire{UnixConn: ours, buffer: make([]byte, noteMax)}, nil); err == nil && (offer.Version < 1 || offer.Version > version) {
+		if offer, _, err := s.welcome(&wire{UnixConn: ours, buffer: make([]byte, noteMax)}, nil); err == nil && offer.Version != version {
 			t.Errorf("accepted %+v", offer)
 		}
 	})

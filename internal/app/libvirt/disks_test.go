@@ -87,7 +87,7 @@ func TestG12ReaderLeavesAWritersHandoverAlone(t *testing.T) {
 }
 
 func TestAutostartDoesNotWaitForAnotherReader(t *testing.T) {
-	run(t, "of release 0.7", func(t *testing.T, r *rig) {
+	run(t, "that has the lock", func(t *testing.T, r *rig) {
 		r.domain = asReadOnly(domain)
 		r.write("/etc/libvirt/qemu/autostart/vm.xml", "")
 		r.open("there", true)()

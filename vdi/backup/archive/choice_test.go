@@ -12,7 +12,7 @@ import (
 
 // TestRestoreAllInSteps: the new cluster is backed up before all VDIs have been restored.
 func TestRestoreAllInSteps(t *testing.T) {
-	sites(t, 3, func(a, b *site) {
+	sites(t, 0, func(a, b *site) {
 		a.create("vm", "vm")
 		a.create("big", "big")
 		a.run(a.all()...)
@@ -41,7 +41,7 @@ func TestRestoreAllInSteps(t *testing.T) {
 }
 
 func TestRetiredFolders(t *testing.T) {
-	sites(t, 3, func(a, b *site) {
+	sites(t, 0, func(a, b *site) {
 		retired := func(m *state.Map, want string) {
 			t.Helper()
 			folders := a.folders("")

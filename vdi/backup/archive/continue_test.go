@@ -13,33 +13,31 @@ import (
 
 // An interrupted run to a second cluster is continued, whether it sends a first backup or changes.
 func TestRunToClusterContinues(t *testing.T) {
-	atLevels(t, func(t *testing.T, level int) {
-		sites(t, level, func(a, b *site) {
-			const objects, each = 8, 64 << 10
-			a.w.Create("vm", objects*client.ObjectSize)
-			for range 2 {
-				word := rand.Text()[:16]
-				d, data := a.w.Machine(0).Disk("vm"), make([]byte, each)
-				for i := range int64(objects) {
-					rand.Read(data)
-					copy(data, word)
-					if _, err := d.WriteAt(data, i*client.ObjectSize); err != nil {
-						t.Fatal(err)
-					}
-				}
-				d.Close()
-				a.interruptedTo(b, "vm", 6)
-				done, err := a.tryTo(b.asTarget(a), "vm")
-				if err != nil || done.Bytes > 3*each {
-					t.Fatalf("the next run: %+v, %v", done, err)
-				}
-				for i := range int64(objects) {
-					if got := b.read("vm", i*client.ObjectSize); got != word {
-						t.Errorf("object %d holds %q, not %q", i, got, word)
-					}
+	sites(t, 0, func(a, b *site) {
+		const objects, each = 8, 64 << 10
+		a.w.Create("vm", objects*client.ObjectSize)
+		for range 2 {
+			word := rand.Text()[:16]
+			d, data := a.w.Machine(0).Disk("vm"), make([]byte, each)
+			for i := range int64(objects) {
+				rand.Read(data)
+				copy(data, word)
+				if _, err := d.WriteAt(data, i*client.ObjectSize); err != nil {
+					t.Fatal(err)
 				}
 			}
-		})
+			d.Close()
+			a.interruptedTo(b, "vm", 6)
+			done, err := a.tryTo(b.asTarget(a), "vm")
+			if err != nil || done.Bytes > 3*each {
+				t.Fatalf("the next run: %+v, %v", done, err)
+			}
+			for i := range int64(objects) {
+				if got := b.read("vm", i*client.ObjectSize); got != word {
+					t.Errorf("object %d holds %q, not %q", i, got, word)
+				}
+			}
+		}
 	})
 }
 
@@ -61,7 +59,7 @@ func (s *site) interruptedTo(to *site, name string, object uint64) {
 }
 
 func TestTransferOfADeletedVDIIsSwept(t *testing.T) {
-	sites(t, 3, func(a, b *site) {
+	sites(t, 0, func(a, b *site) {
 		a.create("vm", "A")
 		a.write("vm", client.ObjectSize, "B")
 		a.create("other", "C")

@@ -28,21 +28,19 @@ func (s *site) leaves(other *site, words string) {
 
 // Two clusters back up to each other.
 func TestCopyNeverReplacesItsOriginal(t *testing.T) {
-	atLevels(t, func(t *testing.T, level int) {
-		sites(t, level, func(a, b *site) {
-			a.create("vm", "1")
-			a.runTo(b.asTarget(a), "vm")
-			b.leaves(a, "its original")
-			a.write("vm", 0, "2")
-			b.leaves(a, "its original")
-			a.runTo(b.asTarget(a), "vm")
-			b.reads("vm", "2")
-		})
+	sites(t, 0, func(a, b *site) {
+		a.create("vm", "1")
+		a.runTo(b.asTarget(a), "vm")
+		b.leaves(a, "its original")
+		a.write("vm", 0, "2")
+		b.leaves(a, "its original")
+		a.runTo(b.asTarget(a), "vm")
+		b.reads("vm", "2")
 	})
 }
 
 func TestCopyNeverReplacesWhatWasRestoredFromIt(t *testing.T) {
-	sites(t, 3, func(a, b *site) {
+	sites(t, 0, func(a, b *site) {
 		a.create("vm", "1")
 		a.runTo(b.asTarget(a), "vm")
 		a.remove("vm")
@@ -58,7 +56,7 @@ func TestCopyNeverReplacesWhatWasRestoredFromIt(t *testing.T) {
 }
 
 func TestCopyHasItsOwnBackupSetting(t *testing.T) {
-	sites(t, 3, func(a, b *site) {
+	sites(t, 0, func(a, b *site) {
 		a.create("vm", "1")
 		a.do(state.Command{SetVDI: &state.SetVDI{Name: "vm", Settings: map[string]string{state.BackupSetting: "false"}}})
 		if a.runTo(b.asTarget(a), "vm"); !b.m().Working("vm").ExpectsBackup() {
@@ -69,7 +67,7 @@ func TestCopyHasItsOwnBackupSetting(t *testing.T) {
 
 // A copy may be mirrored to a third cluster.
 func TestMirroredCopyFollowsItsOriginal(t *testing.T) {
-	sites(t, 3, func(a, b *site) {
+	sites(t, 0, func(a, b *site) {
 		a.create("vm", "1")
 		a.runTo(b.asTarget(a), "vm")
 		b.do(state.Command{SetVDI: &state.SetVDI{Name: "vm", Settings: map[string]string{state.MirrorSetting: "far"}}})
@@ -82,7 +80,7 @@ func TestMirroredCopyFollowsItsOriginal(t *testing.T) {
 }
 
 func TestAdviceForAChangedCopyBeginsWithKeepingIt(t *testing.T) {
-	sites(t, 3, func(a, b *site) {
+	sites(t, 0, func(a, b *site) {
 		a.create("vm", "1")
 		a.runTo(b.asTarget(a), "vm")
 		b.write("vm", 0, "theirs")

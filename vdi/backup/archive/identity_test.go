@@ -17,7 +17,7 @@ import (
 // TestOneMoment: writes between the backups of two VDIs are in neither. The snapshots still have
 // different origins, although VDIs that are frozen together share their generation.
 func TestOneMoment(t *testing.T) {
-	sites(t, 2, func(s, _ *site) {
+	sites(t, 0, func(s, _ *site) {
 		s.create("log", "1")
 		s.create("tables", "1")
 		s.run("log", "tables")
@@ -176,7 +176,7 @@ func TestWrongClock(t *testing.T) {
 // TestArchiveOfLevelTwo starts from files that release 847ce16 wrote: a full backup with a MiB of
 // "1", and an incremental one with 4 KiB of "2" at 4 MiB.
 func TestArchiveOfLevelTwo(t *testing.T) {
-	sites(t, 2, func(s, _ *site) {
+	sites(t, 0, func(s, _ *site) {
 		if err := os.CopyFS(s.dir, os.DirFS("testdata/847ce16")); err != nil {
 			s.Fatal(err)
 		}
@@ -200,7 +200,7 @@ func TestArchiveOfLevelTwo(t *testing.T) {
 // TestBackupsWithoutIdentity, as 847ce16 wrote them, are found by their snapshot. The last backup
 // of a namesake in the same folder stays.
 func TestBackupsWithoutIdentity(t *testing.T) {
-	sites(t, 2, func(s, _ *site) {
+	sites(t, 0, func(s, _ *site) {
 		d := s.open()
 		defer d.Close()
 		old := struct{ archive.Target }{failing{d, func(h *backup.Head) error { h.VDI, h.Sequence = "", 0; return nil }}}
@@ -221,44 +221,39 @@ func TestBackupsWithoutIdentity(t *testing.T) {
 }
 
 func TestRestoreKeepsSettings(t *testing.T) {
-	atLevels(t, func(t *testing.T, level int) {
-		sites(t, level, func(a, b *site) {
-			a.do(state.Command{CreateVDI: &state.CreateVDI{Name: "vm", Size: 1 << 20, Shared: true}})
-			settings := map[string]string{"iops": "500", "snapshots": "24 hourly"}
-			large := strings.Repeat("x", state.AttributesMax-100)
-			a.do(state.Command{SetVDI: &state.SetVDI{Name: "vm", Settings: settings, Attributes: []state.Attribute{{Key: []byte("owner"), Value: []byte(large)}}}})
-			same := func(name string) bool {
-				v := b.m().Working(name)
-				owner, _ := v.Attribute([]byte("owner"))
-				return v.Shared && maps.Equal(v.Settings, settings) && string(owner) == large
-			}
-			a.run("vm")
-			if b.restore("vm", newest, "restored"); !same("restored") {
-				b.Error("a restore lost settings")
-			}
-			for _, word := range []string{"1", "2", "3"} {
-				a.write("vm", 0, word)
-				a.runTo(b.asTarget(a), "vm")
-				b.reads("vm", word)
-			}
-			if level == 2 {
-				b.warned("not shared")
-				b.warned("without its snapshot rule")
-			} else if !same("vm") {
-				b.Error("a copy lost settings")
-			}
-			a.do(state.Command{SetVDI: &state.SetVDI{Name: "vm", Remove: [][]byte{[]byte("owner")}}})
+	sites(t, 0, func(a, b *site) {
+		a.do(state.Command{CreateVDI: &state.CreateVDI{Name: "vm", Size: 1 << 20, Shared: true}})
+		settings := map[string]string{"iops": "500", "snapshots": "24 hourly"}
+		large := strings.Repeat("x", state.AttributesMax-100)
+		a.do(state.Command{SetVDI: &state.SetVDI{Name: "vm", Settings: settings, Attributes: []state.Attribute{{Key: []byte("owner"), Value: []byte(large)}}}})
+		same := func(name string) bool {
+			v := b.m().Working(name)
+			owner, _ := v.Attribute([]byte("owner"))
+			return v.Shared && maps.Equal(v.Settings, settings) && string(owner) == large
+		}
+		a.run("vm")
+		if b.restore("vm", newest, "restored"); !same("restored") {
+			b.Error("a restore lost settings")
+		}
+		for _, word := range []string{"1", "2", "3"} {
+			a.write("vm", 0, word)
 			a.runTo(b.asTarget(a), "vm")
-			if owner, _ := b.m().Working("vm").Attribute([]byte("owner")); len(owner) > 0 {
-				b.Error("a copy keeps a deleted attribute")
-			}
-		})
+			b.reads("vm", word)
+		}
+		if !same("vm") {
+			b.Error("a copy lost settings")
+		}
+		a.do(state.Command{SetVDI: &state.SetVDI{Name: "vm", Remove: [][]byte{[]byte("owner")}}})
+		a.runTo(b.asTarget(a), "vm")
+		if owner, _ := b.m().Working("vm").Attribute([]byte("owner")); len(owner) > 0 {
+			b.Error("a copy keeps a deleted attribute")
+		}
 	})
 }
 
 // TestSnapshotOfDeletedVDI: it goes with the next run, and a user's snapshot stays.
 func TestSnapshotOfDeletedVDI(t *testing.T) {
-	sites(t, 2, func(s, _ *site) {
+	sites(t, 0, func(s, _ *site) {
 		s.create("vm", "1")
 		s.w.Snapshot("vm", "mine")
 		s.run("vm")
@@ -272,7 +267,7 @@ func TestSnapshotOfDeletedVDI(t *testing.T) {
 
 // TestTrash: runs put nothing into it, and a VDI that comes back continues its backups.
 func TestTrash(t *testing.T) {
-	sites(t, 3, func(a, b *site) {
+	sites(t, 0, func(a, b *site) {
 		a.create("vm", "1")
 		for range 2 {
 			a.run("vm")
@@ -290,28 +285,6 @@ func TestTrash(t *testing.T) {
 		a.do(state.Command{DeleteVDI: &state.DeleteVDI{Name: "vm", Purge: true}})
 		if a.run(); len(a.m().Snapshots("vm")) != 1 {
 			a.Error("only the other archive's snapshot should be left")
-		}
-	})
-}
-
-// TestProtectedBelowLevelThree: a setting that a cluster lacks does not cost the others.
-func TestProtectedBelowLevelThree(t *testing.T) {
-	sites(t, 2, func(a, b *site) {
-		a.w.Raise(3)
-		a.create("vm", "1")
-		a.do(state.Command{SetVDI: &state.SetVDI{Name: "vm", Settings: map[string]string{"iops": "500", "protected": "true"}}})
-		a.run("vm")
-		b.restore("vm", newest, "vm")
-		b.warned("without the setting protected=true: that needs level 3")
-		if got := b.m().Working("vm").Settings; !maps.Equal(got, map[string]string{"iops": "500"}) {
-			b.Error(got)
-		}
-		// The command line fails by what Omitted is told.
-		var omitted []string
-		to := b.target()
-		to.Omitted = func(text string) { omitted = append(omitted, text) }
-		if _, err := archive.Restore(b.w.Ctx, a.source(), to, "vm", newest, "again"); err != nil || len(omitted) != 1 {
-			b.Errorf("%v; omitted: %q", err, omitted)
 		}
 	})
 }

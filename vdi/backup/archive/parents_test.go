@@ -31,7 +31,7 @@ func (s *site) parentKey(name, tag string) string {
 // TestBackupsAfterALostParent: each clone's last snapshot is stored a second time, in full, and the
 // next backup must continue that one. The two are in random order, hence the number of clones.
 func TestBackupsAfterALostParent(t *testing.T) {
-	sites(t, 3, func(a, _ *site) {
+	sites(t, 0, func(a, _ *site) {
 		clones := strings.Fields("a b c d e f")
 		a.template("tmpl", clones...)
 		b, to := a.newBucket()
@@ -58,7 +58,7 @@ func TestBackupsAfterALostParent(t *testing.T) {
 
 // TestParentStaysWhileItsUserIsUnreadable: web2 builds on web1:golden, and that on tmpl:base.
 func TestParentStaysWhileItsUserIsUnreadable(t *testing.T) {
-	sites(t, 3, func(a, _ *site) {
+	sites(t, 0, func(a, _ *site) {
 		must := func(err error) {
 			if t.Helper(); err != nil {
 				t.Fatal(err)
@@ -90,7 +90,7 @@ func TestParentStaysWhileItsUserIsUnreadable(t *testing.T) {
 }
 
 func TestNeededParentCannotBeDeleted(t *testing.T) {
-	sites(t, 3, func(a, _ *site) {
+	sites(t, 0, func(a, _ *site) {
 		a.template("tmpl", "web")
 		b, to := a.newBucket()
 		defer b.Close(a.w.Ctx)
@@ -108,7 +108,7 @@ func TestNeededParentCannotBeDeleted(t *testing.T) {
 }
 
 func TestNameWithSpacesIsRestored(t *testing.T) {
-	sites(t, 3, func(a, b *site) {
+	sites(t, 0, func(a, b *site) {
 		a.create("my vm", "word")
 		a.run("my vm")
 		b.restoreAll(b.source(), archive.Selection{})
@@ -122,7 +122,7 @@ func TestNameWithSpacesIsRestored(t *testing.T) {
 // TestLastBackupWithAWrongClock: a time in the future does not hide the backups that follow it, and
 // a late report of an older backup does not replace a newer one.
 func TestLastBackupWithAWrongClock(t *testing.T) {
-	sites(t, 3, func(a, _ *site) {
+	sites(t, 0, func(a, _ *site) {
 		a.create("vm", "")
 		m, now := a.m(), time.Now()
 		apply := func(at time.Time, cmd state.Command) {

@@ -130,7 +130,7 @@ func (s *site) stored() (bytes int64) {
 // TestClonesShareTheirParent: in the archive, in the restored cluster, and in the runs after that.
 // The template was backed up before it had clones.
 func TestClonesShareTheirParent(t *testing.T) {
-	sites(t, 3, func(a, b *site) {
+	sites(t, 0, func(a, b *site) {
 		a.template("tmpl")
 		a.run("tmpl")
 		a.clone("tmpl", "base", "web1", "web2")
@@ -180,7 +180,7 @@ func TestClonesShareTheirParent(t *testing.T) {
 // TestParentStaysWhileNeeded: a parent outlives its snapshot and its template, and goes with the
 // last folder that builds on it. A damaged one is written again.
 func TestParentStaysWhileNeeded(t *testing.T) {
-	sites(t, 3, func(a, b *site) {
+	sites(t, 0, func(a, b *site) {
 		a.template("tmpl", "web1", "web2")
 		a.run(a.all()...)
 		parents := func() []string {
@@ -220,7 +220,7 @@ func TestParentStaysWhileNeeded(t *testing.T) {
 
 // TestCloneIsRolledBackAndShrunk: its backups restore, and the rule still thins them out.
 func TestCloneIsRolledBackAndShrunk(t *testing.T) {
-	sites(t, 3, func(a, b *site) {
+	sites(t, 0, func(a, b *site) {
 		a.template("tmpl", "web")
 		a.w.Snapshot("web", "before")
 		a.do(state.Command{ResizeVDI: &state.ResizeVDI{Name: "web", Size: 16 << 20}})
@@ -247,45 +247,43 @@ func TestCloneIsRolledBackAndShrunk(t *testing.T) {
 
 // TestRestoreAllTakesTheVDIsOfItsTime covers renames, deletions and a reused name.
 func TestRestoreAllTakesTheVDIsOfItsTime(t *testing.T) {
-	atLevels(t, func(t *testing.T, level int) {
-		sites(t, level, func(a, b *site) {
-			for _, name := range []string{"old", "gone", "reused"} {
-				a.create(name, name)
-			}
-			a.run(a.all()...)
-			then := time.Now()
-			time.Sleep(time.Second)
-			a.rename("old", "new")
-			a.remove("gone")
-			a.remove("reused")
-			a.create("reused", "second")
-			a.create("scratch", "")
-			a.rule = "24 hourly"
-			a.run("new", "reused")
+	sites(t, 0, func(a, b *site) {
+		for _, name := range []string{"old", "gone", "reused"} {
+			a.create(name, name)
+		}
+		a.run(a.all()...)
+		then := time.Now()
+		time.Sleep(time.Second)
+		a.rename("old", "new")
+		a.remove("gone")
+		a.remove("reused")
+		a.create("reused", "second")
+		a.create("scratch", "")
+		a.rule = "24 hourly"
+		a.run("new", "reused")
 
-			plan, err := archive.NewPlan(b.w.Ctx, b.source(), archive.Selection{})
-			if err != nil || len(plan.Deleted) != 2 || !slices.Equal(plan.Skipped, []string{"scratch"}) {
-				t.Fatalf("%+v, %v", plan, err)
-			}
-			b.restoreAll(b.source(), archive.Selection{})
-			b.has("new reused")
-			b.reads("reused", "second")
+		plan, err := archive.NewPlan(b.w.Ctx, b.source(), archive.Selection{})
+		if err != nil || len(plan.Deleted) != 2 || !slices.Equal(plan.Skipped, []string{"scratch"}) {
+			t.Fatalf("%+v, %v", plan, err)
+		}
+		b.restoreAll(b.source(), archive.Selection{})
+		b.has("new reused")
+		b.reads("reused", "second")
 
-			_, err = b.tryAll(b.w.Ctx, b.source(), archive.Selection{At: then}, archive.RestoreOptions{})
-			if !errors.Is(err, fs.ErrExist) {
-				t.Errorf("the earlier VDI reused: %v", err)
-			}
-			b.has("gone new old reused")
-			b.reads("reused", "second")
-			if _, err := archive.NewPlan(b.w.Ctx, b.source(), archive.Selection{Patterns: []string{"go*"}}); !errors.Is(err, archive.ErrAllDeleted) {
-				t.Error(err)
-			}
-		})
+		_, err = b.tryAll(b.w.Ctx, b.source(), archive.Selection{At: then}, archive.RestoreOptions{})
+		if !errors.Is(err, fs.ErrExist) {
+			t.Errorf("the earlier VDI reused: %v", err)
+		}
+		b.has("gone new old reused")
+		b.reads("reused", "second")
+		if _, err := archive.NewPlan(b.w.Ctx, b.source(), archive.Selection{Patterns: []string{"go*"}}); !errors.Is(err, archive.ErrAllDeleted) {
+			t.Error(err)
+		}
 	})
 }
 
 func TestRestoreAllWithTwoClusters(t *testing.T) {
-	sites(t, 3, func(a, b *site) {
+	sites(t, 0, func(a, b *site) {
 		a.create("vm", "of a")
 		b.create("vm", "of b")
 		a.run("vm")
@@ -302,7 +300,7 @@ func TestRestoreAllWithTwoClusters(t *testing.T) {
 
 // TestRestoreAllContinues interrupts a restore at each report of progress, one later each time.
 func TestRestoreAllContinues(t *testing.T) {
-	sites(t, 3, func(a, b *site) {
+	sites(t, 0, func(a, b *site) {
 		a.template("tmpl", "web")
 		a.write("web", 4<<20, "second object")
 		a.do(state.Command{SetVDI: &state.SetVDI{Name: "web", Settings: map[string]string{"iops": "500"}}})
@@ -335,7 +333,7 @@ func TestRestoreAllContinues(t *testing.T) {
 
 // TestResumedRestoreKeepsItsData: objects before the last checkpoint are verified, not written.
 func TestResumedRestoreKeepsItsData(t *testing.T) {
-	sites(t, 3, func(a, b *site) {
+	sites(t, 0, func(a, b *site) {
 		a.w.Create("vm", 16<<20)
 		for i := range int64(4) {
 			a.write("vm", i<<22, fmt.Sprint("object ", i))
@@ -370,7 +368,7 @@ func TestResumedRestoreKeepsItsData(t *testing.T) {
 
 // TestRestoreAllFromACluster: the second cluster shares the parent too, and gives everything back.
 func TestRestoreAllFromACluster(t *testing.T) {
-	sites(t, 3, func(a, b *site) {
+	sites(t, 0, func(a, b *site) {
 		a.template("tmpl", "web1", "web2")
 		a.create("gone", "gone")
 		a.do(state.Command{Set: &state.Set{Key: "scrub-speed", Value: "20M"}})
@@ -384,7 +382,7 @@ func TestRestoreAllFromACluster(t *testing.T) {
 			t.Errorf("a run in the second cluster would take %q; warnings: %q", got, a.warnings)
 		}
 
-		w := world.New(t, world.Options{Nodes: 1, Groups: 2, Level: 3})
+		w := world.New(t, world.Options{Nodes: 1, Groups: 2})
 		defer w.End()
 		w.Found()
 		c := newSite(t, w, "")
@@ -400,30 +398,18 @@ func TestRestoreAllFromACluster(t *testing.T) {
 	})
 }
 
-// TestRestoreAllBelowLevel3 restores clones as full copies, and an archive without a catalog.
-func TestRestoreAllBelowLevel3(t *testing.T) {
-	sites(t, 3, func(a, _ *site) {
-		a.template("tmpl", "web")
-		a.run(a.all()...)
-		w := world.New(t, world.Options{Nodes: 1, Groups: 2, Level: 2})
-		defer w.End()
-		w.Found()
-		c := newSite(t, w, a.dir)
-		c.restoreAll(c.source(), archive.Selection{})
-		c.warned("full copies")
-		if got := c.read("web", 1<<20); got != "inherited" {
-			t.Errorf("web holds %q", got)
-		}
-		c.dir = "testdata/847ce16"
-		c.restoreAll(c.source(), archive.Selection{})
-		c.has("tmpl vm web")
+func TestRestoreAllWithoutACatalog(t *testing.T) {
+	sites(t, 0, func(s, _ *site) {
+		s.dir = "testdata/847ce16"
+		s.restoreAll(s.source(), archive.Selection{})
+		s.has("vm")
 	})
 }
 
 func TestEverySettingIsSaved(t *testing.T) {
 	values := map[string]string{"min-copies": "2", "rebuild-after": "7m", "resume-wait": "7s", "trash-time": "7h",
 		"fill-limit": "77", "encode-after": "7m", "placement": "vnodes"}
-	dir, o := t.TempDir(), world.Options{Nodes: 2, Copies: 2, Groups: 2, Level: 3}
+	dir, o := t.TempDir(), world.Options{Nodes: 2, Copies: 2, Groups: 2}
 	world.Run(t, o, func(t *testing.T, w *world.World) {
 		a := newSite(t, w, dir)
 		set := func(value func(key string) string) {
@@ -463,7 +449,7 @@ func TestEverySettingIsSaved(t *testing.T) {
 
 // TestLastBackupFollowsItsVDI through everything that changes its name or its vid.
 func TestLastBackupFollowsItsVDI(t *testing.T) {
-	sites(t, 3, func(a, _ *site) {
+	sites(t, 0, func(a, _ *site) {
 		a.template("vm")
 		a.create("other", "")
 		a.create("scratch", "")
@@ -508,7 +494,7 @@ func TestLastBackupFollowsItsVDI(t *testing.T) {
 
 // TestSnapshotsOfOneMomentHaveTheirOwnOrigins: one VDI's increment does not fit another one's copy.
 func TestSnapshotsOfOneMomentHaveTheirOwnOrigins(t *testing.T) {
-	sites(t, 3, func(a, _ *site) {
+	sites(t, 0, func(a, _ *site) {
 		a.create("db", "db")
 		a.create("log", "log")
 		a.run("db", "log")
@@ -525,7 +511,7 @@ func TestSnapshotsOfOneMomentHaveTheirOwnOrigins(t *testing.T) {
 
 // TestRestoreAllFromABucket also has a clone whose backups have been thinned out.
 func TestRestoreAllFromABucket(t *testing.T) {
-	sites(t, 3, func(a, b *site) {
+	sites(t, 0, func(a, b *site) {
 		store := &buckettest.Store{}
 		with := func(f func(*archive.Bucket)) {
 			open, err := bucket.Write(a.w.Ctx, store, bucket.Options{})

@@ -40,12 +40,6 @@ func sites(t *testing.T, level int, f func(a, b *site)) {
 	})
 }
 
-func atLevels(t *testing.T, f func(t *testing.T, level int)) {
-	for _, level := range []int{2, 3} {
-		t.Run(fmt.Sprint("level ", level), func(t *testing.T) { f(t, level) })
-	}
-}
-
 func (s *site) m() *state.Map { return staging.Newest(s.w.Ctx, s.w.Machine(s.node).Gateway()) }
 
 func (s *site) do(cmd state.Command) { s.Helper(); s.w.Propose(&cmd) }

@@ -160,49 +160,47 @@ func TestEmptyMountPoint(t *testing.T) {
 
 // TestCopyGoesOn: runs to another cluster succeed after whatever loses no data there.
 func TestCopyGoesOn(t *testing.T) {
-	atLevels(t, func(t *testing.T, level int) {
-		sites(t, level, func(a, b *site) {
-			a.create("vm", "good")
-			a.w.Snapshot("vm", "good")
-			a.write("vm", 4<<20, "rolled back")
-			a.runTo(b.asTarget(a), "vm")
-			for _, step := range []struct {
-				what string
-				full bool
-				do   func()
-			}{
-				{"rollback", false, func() { a.do(state.Command{Rollback: &state.Rollback{Name: "vm", Snap: "good"}}) }},
-				{"base deleted", true, func() { a.dropSnapshots("vm") }},
-				{"copy's snapshot", false, func() { b.w.Snapshot("vm", "theirs") }},
-				{"and deleted", false, func() {
-					b.w.Snapshot("vm", "brief")
-					b.do(state.Command{CloneVDI: &state.CloneVDI{Name: "vm", Snap: "brief", New: "clone"}})
-					b.do(state.Command{DeleteVDI: &state.DeleteVDI{Name: "vm", Snap: "brief"}})
-				}},
-				{"copy's base gone", true, func() { b.dropSnapshots("vm") }},
-				{"copy opened", false, func() { b.read("vm", 0) }},
-			} {
-				step.do()
-				a.write("vm", 0, step.what)
-				done, err := a.tryTo(b.asTarget(a), "vm")
-				if err != nil || done.Full != step.full || done.Points != 1 {
-					a.Fatalf("%s: %+v, %v", step.what, done, err)
-				}
-				snaps := b.m().Snapshots("vm")
-				last := snaps[len(snaps)-1]
-				if b.read(last.Address(), 0) != step.what || b.read(last.Address(), 4<<20) != "" || b.m().Working("vm").Parent != last.Vid {
-					b.Errorf("%s: the copy differs", step.what)
-				}
+	sites(t, 0, func(a, b *site) {
+		a.create("vm", "good")
+		a.w.Snapshot("vm", "good")
+		a.write("vm", 4<<20, "rolled back")
+		a.runTo(b.asTarget(a), "vm")
+		for _, step := range []struct {
+			what string
+			full bool
+			do   func()
+		}{
+			{"rollback", false, func() { a.do(state.Command{Rollback: &state.Rollback{Name: "vm", Snap: "good"}}) }},
+			{"base deleted", true, func() { a.dropSnapshots("vm") }},
+			{"copy's snapshot", false, func() { b.w.Snapshot("vm", "theirs") }},
+			{"and deleted", false, func() {
+				b.w.Snapshot("vm", "brief")
+				b.do(state.Command{CloneVDI: &state.CloneVDI{Name: "vm", Snap: "brief", New: "clone"}})
+				b.do(state.Command{DeleteVDI: &state.DeleteVDI{Name: "vm", Snap: "brief"}})
+			}},
+			{"copy's base gone", true, func() { b.dropSnapshots("vm") }},
+			{"copy opened", false, func() { b.read("vm", 0) }},
+		} {
+			step.do()
+			a.write("vm", 0, step.what)
+			done, err := a.tryTo(b.asTarget(a), "vm")
+			if err != nil || done.Full != step.full || done.Points != 1 {
+				a.Fatalf("%s: %+v, %v", step.what, done, err)
 			}
-			if snaps := b.m().Snapshots("vm"); len(snaps) != 2 || snaps[0].Tag != "theirs" {
-				b.Errorf("%d snapshots are left", len(snaps))
+			snaps := b.m().Snapshots("vm")
+			last := snaps[len(snaps)-1]
+			if b.read(last.Address(), 0) != step.what || b.read(last.Address(), 4<<20) != "" || b.m().Working("vm").Parent != last.Vid {
+				b.Errorf("%s: the copy differs", step.what)
 			}
-		})
+		}
+		if snaps := b.m().Snapshots("vm"); len(snaps) != 2 || snaps[0].Tag != "theirs" {
+			b.Errorf("%d snapshots are left", len(snaps))
+		}
 	})
 }
 
 func TestCopyFollowsItsVDI(t *testing.T) {
-	sites(t, 2, func(a, b *site) {
+	sites(t, 0, func(a, b *site) {
 		to := b.asTarget(a)
 		a.create("x", "1")
 		a.create("y", "2")
@@ -231,41 +229,38 @@ func TestCopyFollowsItsVDI(t *testing.T) {
 	})
 }
 
-// TestCopyInUse: its clients keep their data, and from level 3 on the backup arrives all the same.
+// TestCopyInUse: its clients keep their data, and the backup arrives all the same.
 func TestCopyInUse(t *testing.T) {
-	atLevels(t, func(t *testing.T, level int) {
-		sites(t, level, func(a, b *site) {
-			to := b.asTarget(a)
-			a.create("vm", "1")
-			a.runTo(to, "vm")
-			guest := b.w.Program("guest").Disk("vm")
-			for _, word := range []string{"2", "3"} {
-				a.write("vm", 0, word)
-				if _, err := a.tryTo(to, "vm"); (level == 2) != errors.Is(err, syscall.EBUSY) || level == 3 && err != nil {
-					a.Fatal(err)
-				}
+	sites(t, 0, func(a, b *site) {
+		to := b.asTarget(a)
+		a.create("vm", "1")
+		a.runTo(to, "vm")
+		guest := b.w.Program("guest").Disk("vm")
+		for _, word := range []string{"2", "3"} {
+			a.write("vm", 0, word)
+			if _, err := a.tryTo(to, "vm"); err != nil {
+				a.Fatal(err)
 			}
-			if snaps := b.m().Snapshots("vm"); level == 3 {
-				a.warned("in use")
-				b.reads(snaps[len(snaps)-1].Address(), "3")
-			}
-			guest.Holds([]byte("1 "), 0, "during runs")
-			guest.Close()
-			a.runTo(to, "vm")
-			b.reads("vm", "3")
+		}
+		snaps := b.m().Snapshots("vm")
+			a.warned("in use")
+			b.reads(snaps[len(snaps)-1].Address(), "3")
+		guest.Holds([]byte("1 "), 0, "during runs")
+		guest.Close()
+		a.runTo(to, "vm")
+		b.reads("vm", "3")
 
-			b.write("vm", 0, "theirs")
-			for range 2 {
-				_, err := a.tryTo(to, "vm")
-				if !errors.Is(err, backup.ErrChanged) || !strings.Contains(err.Error(), "`sheep vdi rollback -a far:7000 vm -s ") {
-					a.Error(err)
-				}
+		b.write("vm", 0, "theirs")
+		for range 2 {
+			_, err := a.tryTo(to, "vm")
+			if !errors.Is(err, backup.ErrChanged) || !strings.Contains(err.Error(), "`sheep vdi rollback -a far:7000 vm -s ") {
+				a.Error(err)
 			}
-			b.reads("vm", "theirs")
-			b.rename("vm", "kept")
-			a.runTo(to, "vm")
-			b.reads("vm", "3")
-			b.reads("kept", "theirs")
-		})
+		}
+		b.reads("vm", "theirs")
+		b.rename("vm", "kept")
+		a.runTo(to, "vm")
+		b.reads("vm", "3")
+		b.reads("kept", "theirs")
 	})
 }

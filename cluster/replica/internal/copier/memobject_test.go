@@ -74,7 +74,7 @@ type memObject struct {
 	lost      bool // its tables are
 	laid      bool // a part has been installed, and the whole has not
 	remote    bool // it cannot tell anything about its group's entries
-	noDigests bool // as at level 1
+	noDigests bool // as if none of its blocks could be read
 
 	incoming  map[blockID]content
 	described map[objstore.Vid]memLayer // by the source, with their ages; both ends share the map

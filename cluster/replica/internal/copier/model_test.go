@@ -236,7 +236,7 @@ func explore(t *testing.T, f func(*model)) {
 // A resync copies beside the writes, and finishes while they are paused.
 func TestModelOfAResync(t *testing.T) {
 	explore(t, func(m *model) {
-		m.target.noDigests = m.oneIn(8, "level 1")
+		m.target.noDigests = m.oneIn(8, "no digests")
 		c := New(m.config())
 		m.precopy(c)
 		m.disturb(false)
