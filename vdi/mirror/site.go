@@ -99,6 +99,10 @@ func (s *Site) drop(c *manage.Client) {
 // addresses.
 var errOtherCluster = errors.New("belongs to another cluster")
 
+// errOldSite is a site that is served by older programs.
+var errOldSite = errors.New("its level is too old for this release: " +
+	"install release 0.11 or later on all its nodes, and run `sheep cluster upgrade` there")
+
 // nodeFailed reports whether another node may do better.
 func nodeFailed(err error) bool {
 	_, unreachable := errors.AsType[*manage.ConnError](err)
@@ -158,6 +162,9 @@ func (s *Site) mirrors(ctx context.Context) (list manage.Mirrors, err error) {
 		}
 		if list.Cluster != s.cluster {
 			return fmt.Errorf("%s %w", c.Addr(), errOtherCluster)
+		}
+		if list.Cluster != "" && list.Level < state.OldestLevel {
+			return errOldSite
 		}
 		return nil
 	})
