@@ -2,7 +2,6 @@ package replica_test
 
 import (
 	"context"
-	"fmt"
 	"slices"
 	"testing"
 	"time"

@@ -1,14 +1,11 @@
 package replica_test
 
 import (
-	"fmt"
 	"slices"
-	"strings"
 	"sync/atomic"
 	"testing"
 	"time"
 
-	"github.com/sheepdog-go/sheepdog/cluster/manage"
 	"github.com/sheepdog-go/sheepdog/cluster/state"
 	"github.com/sheepdog-go/sheepdog/cluster/wire"
 	"github.com/sheepdog-go/sheepdog/tests/world"
@@ -66,4 +63,3 @@ func TestR6WholeCopyStopsAgainAfterAMissedReturn(t *testing.T) {
 		r.wantFlushedBlocks()
 	})
 }
-

@@ -8,7 +8,6 @@ import (
 	"time"
 
 	"github.com/sheepdog-go/sheepdog/cluster/state"
-	"github.com/sheepdog-go/sheepdog/tests/seeded"
 )
 
 // beginning is what a seed's cluster is like.

@@ -81,4 +81,3 @@ func TestAnAcknowledgementLastsUntilTheFindingGetsWorseOrEnds(t *testing.T) {
 		}
 	})
 }
-

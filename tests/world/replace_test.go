@@ -395,4 +395,3 @@ func TestReplaceRefusesTheWrongOrder(t *testing.T) {
 		m.replaced(old)
 	})
 }
-

@@ -1,8 +1,6 @@
 package world_test
 
 import (
-	"errors"
-	"io/fs"
 	"testing"
 	"time"
 
@@ -36,4 +34,3 @@ func TestEveryDriveKeepsTheMapWithoutSecrets(t *testing.T) {
 		}
 	})
 }
-

@@ -220,4 +220,3 @@ func TestATenantAboveItsLimit(t *testing.T) {
 		w.Until(time.Minute, "the rule continues", func() bool { return len(w.Map().Snapshots("acme.<b>")) == 1 })
 	})
 }
-

@@ -353,4 +353,3 @@ func TestNodesDieMeanwhile(t *testing.T) {
 		program.Disk("copy:one").Holds(want, 0, "what was restored")
 	})
 }
-

@@ -307,11 +307,11 @@ func TestStandbyDecidesOnItsBackups(t *testing.T) {
 		if never := archive.NeverBackedUp(b.m(), folders, time.Hour); !slices.Equal(never, []string{"db"}) {
 			a.Errorf("%q count as never backed up", never)
 		}
-			b.configure("log", state.BackupSetting, "false")
-			b.pull(mirror.Idle)
-			a.write("log", 0, noise(1, 4096))
-			b.pull(mirror.Updated)
-			selects("db")
+		b.configure("log", state.BackupSetting, "false")
+		b.pull(mirror.Idle)
+		a.write("log", 0, noise(1, 4096))
+		b.pull(mirror.Updated)
+		selects("db")
 	})
 }
 

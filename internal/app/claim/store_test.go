@@ -105,4 +105,3 @@ func FuzzParsers(f *testing.F) {
 		}
 	})
 }
-

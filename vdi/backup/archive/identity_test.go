@@ -319,3 +319,26 @@ func TestRescuedCluster(t *testing.T) {
 		}
 	})
 }
+
+// The command line fails by what Omitted is told.
+func TestRestoreReportsRefusedSettings(t *testing.T) {
+	sites(t, 0, func(a, b *site) {
+		a.create("vm", "1")
+		a.do(state.Command{SetVDI: &state.SetVDI{Name: "vm", Settings: map[string]string{"iops": "500"}}})
+		a.run("vm")
+		var omitted []string
+		to := b.target()
+		to.Omitted = func(text string) { omitted = append(omitted, text) }
+		propose := to.Propose
+		to.Propose = func(ctx context.Context, cmd *state.Command) (state.Result, error) {
+			if cmd.SetVDI != nil && len(cmd.SetVDI.Settings) > 0 {
+				return state.Result{Code: state.Invalid, Error: "no such setting"}, nil
+			}
+			return propose(ctx, cmd)
+		}
+		if _, err := archive.Restore(b.w.Ctx, a.source(), to, "vm", newest, "vm"); err != nil || len(omitted) != 1 {
+			b.Errorf("%v; omitted: %q", err, omitted)
+		}
+		b.reads("vm", "1")
+	})
+}

@@ -243,8 +243,8 @@ func TestCopyInUse(t *testing.T) {
 			}
 		}
 		snaps := b.m().Snapshots("vm")
-			a.warned("in use")
-			b.reads(snaps[len(snaps)-1].Address(), "3")
+		a.warned("in use")
+		b.reads(snaps[len(snaps)-1].Address(), "3")
 		guest.Holds([]byte("1 "), 0, "during runs")
 		guest.Close()
 		a.runTo(to, "vm")
