@@ -22,7 +22,7 @@ func TestSiteBelowTheOldestLevelIsRefused(t *testing.T) {
 			fmt.Fprint(w, answer)
 		}))
 		site := NewSite([]string{node.Listener.Addr().String()}, func(addr string) (*manage.Client, error) {
-			return manage.NewClientOn(wire.TCP, addr), nil
+			return manage.NewClientOn(wire.TCP{}, addr), nil
 		})
 		if _, err := site.mirrors(t.Context()); !errors.Is(err, want) {
 			t.Errorf("%s: %v", answer, err)
