@@ -113,7 +113,8 @@ func (p *call) markWorking(id *ident) {
 	if p.s.writer || p.s.snap || p.changes() {
 		return
 	}
-	if p.req.Flags &^= wire.FlagWorking; id.working {
+	p.req.Flags &^= wire.FlagWorking
+	if id.working {
 		p.req.Flags |= wire.FlagWorking
 	}
 }

@@ -60,7 +60,8 @@ func (t *Target) Unchanged(ctx context.Context, name string) error {
 // cannot go on.
 func (s *staged) examine(ctx context.Context) error {
 	err := s.replaceable(ctx)
-	if s.kept = nil; s.update && (errors.Is(err, syscall.EBUSY) || errors.Is(err, ErrChanged)) {
+	s.kept = nil
+	if s.update && (errors.Is(err, syscall.EBUSY) || errors.Is(err, ErrChanged)) {
 		s.kept, err = err, nil
 	}
 	if errors.Is(err, ErrChanged) {
