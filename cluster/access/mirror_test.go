@@ -17,7 +17,7 @@ import (
 func TestAMirrorGrantAllowsNoCommandAndNoRequest(t *testing.T) {
 	s := newSite(t)
 	peer := s.user("peer", state.Client, time.Time{})
-	s.m.Raised = 3
+	s.m.Raised = state.OldestLevel
 	s.do(`"setVDI":{"Name":"theirs","Settings":{"mirror":"theirs"}}`)
 	s.m, _ = s.m.Apply(s.m.Index+1, &state.Command{SetGrants: &state.SetGrants{User: "peer", Grant: []state.Grant{{Pattern: "th*", Mirror: true}}}})
 	if u := s.m.Access.User("peer"); !u.Mirrors("theirs") || u.Mirrors("other") || s.m.Access.User("ann").Mirrors("mine") || len(s.m.View(u).VDIs) > 0 {

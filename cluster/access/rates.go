@@ -73,7 +73,7 @@ func (r *rates) take(most time.Duration, charges ...charge) (ahead time.Duration
 // one that would have to wait for long. Sessions have a rate of their own, so that a tenant's
 // scripts cannot hold up its guests.
 func (g *Gate) Pace(ctx context.Context, cmd *state.Command) error {
-	if cmd.Tenant == "" || !g.Map().AtLevel(5) {
+	if cmd.Tenant == "" {
 		return nil
 	}
 	key := rateKey{tenant: cmd.Tenant, what: "sessions"}

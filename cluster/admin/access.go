@@ -129,9 +129,6 @@ func signed(t *state.Trust, der []byte) (Signed, error) {
 // recordIssued remembers a directory of certificates for the next rotation. The certificates are
 // valid without that, so a cluster without a quorum still issues them.
 func (s *Server) recordIssued(ctx context.Context, t *state.Trust, c state.Issued) {
-	if !s.node.Map().AtLevel(3) {
-		return
-	}
 	ctx, cancel := context.WithTimeout(ctx, recordTimeout)
 	defer cancel()
 	c.Trusts = trust.Bundle(t)

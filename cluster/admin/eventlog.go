@@ -77,14 +77,14 @@ func (s *Server) ownEvents(f events.Filter) (log manage.EventLog) {
 }
 
 // eventLog merges this node's log with those of the voters, and with what only the other nodes
-// have. The cluster map supplies what it can of the time before the logs, which begin at level 4.
+// have. The cluster map supplies what it can of the time before the logs began.
 func (s *Server) eventLog(ctx context.Context, m *state.Map, f events.Filter) manage.EventLog {
 	log, voters := s.ownEvents(f), s.node.Voters()
 	ctx, cancel := context.WithTimeout(ctx, fanOutWait)
 	defer cancel()
 	var mu sync.Mutex
 	monitor.Each(monitor.NodesOf(m), func(_ int, n *Node) {
-		if !m.AtLevel(4) || n.UUID == s.node.UUID() {
+		if n.UUID == s.node.UUID() {
 			return
 		}
 		part, err, f := manage.EventLog{}, errors.New("it is down"), f

@@ -66,7 +66,7 @@ func (c vdiCollector) Collect(ch chan<- prometheus.Metric) {
 			quiesced := slices.DeleteFunc(m.Snapshots(v.Name), func(s *state.VDI) bool { return !s.Quiesced })
 			ch <- prometheus.MustNewConstMetric(descVDIQuiesced, prometheus.GaugeValue, float64(len(quiesced)), v.Name, guest)
 		}
-		if v.ExpectsBackup() && m.AtLevel(3) {
+		if v.ExpectsBackup() {
 			ch <- prometheus.MustNewConstMetric(descVDIBackup, prometheus.GaugeValue, float64(max(0, v.LastBackup.Unix())), v.Name)
 		}
 	}

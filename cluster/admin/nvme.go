@@ -46,9 +46,6 @@ func (s *Server) hostSecrets(renew bool) func(*manage.Manager, context.Context, 
 			return none, manage.Refuse(fs.ErrInvalid, manage.NotSecure, "this cluster is not secure, so hosts do not authenticate")
 		}
 		cmd := state.Command{RenewHostSecret: &state.RenewHostSecret{Host: r.Host}}
-		if err := manage.Supported(now, &cmd); err != nil {
-			return none, err
-		}
 		if renew {
 			result, err := m.Do(ctx, cmd)
 			if err == nil {

@@ -41,7 +41,7 @@ func (s *Server) postRotate(w http.ResponseWriter, r *http.Request) (any, error)
 	if err := bind(r, &flags); err != nil {
 		return nil, err
 	}
-	if err := s.mayChangeTrustBy(ctx, state.TrustChange{Announce: new(state.Rotation)}); err != nil {
+	if err := s.mayChangeSecure(ctx); err != nil {
 		return nil, err
 	}
 	if q.Prepare {
@@ -58,15 +58,15 @@ func (s *Server) postRotate(w http.ResponseWriter, r *http.Request) (any, error)
 	return s.fullSecurity(ctx), nil
 }
 
-// mayChangeTrustBy is mayChangeTrust for a change that needs a secure cluster at level 3.
-func (s *Server) mayChangeTrustBy(ctx context.Context, c state.TrustChange) error {
+// mayChangeSecure is mayChangeTrust for a change that needs a secure cluster.
+func (s *Server) mayChangeSecure(ctx context.Context) error {
 	if err := s.mayChangeTrust(ctx); err != nil {
 		return err
 	}
 	if s.can.Trust.Trust() == nil {
 		return manage.Refuse(fs.ErrInvalid, manage.NotSecure, "this cluster is not secure")
 	}
-	return manage.Supported(s.node.Map(), &state.Command{Trust: &c})
+	return nil
 }
 
 // previewRotation is the question that the caller has to confirm.

@@ -98,7 +98,7 @@ func (s *Server) setLoopback(ctx context.Context, q SecurityRequest) (any, error
 		return nil, refuse(fs.ErrInvalid, "the field loopback takes open or closed, and goes with no step and no authority")
 	}
 	note(ctx, "loopback="+q.Loopback)
-	if err := s.mayChangeTrustBy(ctx, state.TrustChange{Loopback: to}); err != nil {
+	if err := s.mayChangeSecure(ctx); err != nil {
 		return nil, err
 	}
 	if err := s.can.Trust.SetLoopback(ctx, to == state.LoopbackOpen, q.Force); err != nil {

@@ -26,8 +26,6 @@ const (
 	// A digest encodes the whole map. Answers to other nodes get 1/digestRest of one processor.
 	digestRest    = 100
 	reportTimeout = 5 * time.Second
-	// reportLevel is the first level whose programs answer wire.KindReport.
-	reportLevel = 3
 )
 
 // question is the body of wire.KindReport, in JSON.
@@ -116,9 +114,6 @@ func (c *Consensus) Report(body []byte) ([]byte, error) {
 }
 
 func (c *Consensus) askReport(ctx context.Context, p Peer, q question) (r report, err error) {
-	if p.Level < reportLevel {
-		return r, fmt.Errorf("node %s runs an older release", p.Addr)
-	}
 	ctx, cancel := context.WithTimeout(ctx, reportTimeout)
 	defer cancel()
 	body, err := json.Marshal(q)

@@ -54,7 +54,7 @@ func (c *Consensus) Propose(ctx context.Context, cmd *state.Command) (state.Resu
 	if cmd.Proposer == 0 {
 		cmd.Proposer = state.NewestLevel
 	}
-	if cmd.By != "" && !c.Map().AtLevel(4) {
+	if !c.Map().Served() { // the field needs a level
 		cmd.By = ""
 	}
 	var last error

@@ -42,7 +42,6 @@ const (
 	NodeUnusable     Code = "node-unusable"
 	NodeCloned       Code = "node-cloned"
 	NodeUnknown      Code = "node-unknown"
-	NodeOld          Code = "node-old"
 	NodeSlow         Code = "node-slow"
 	NodeCrashing     Code = "node-crashing"
 	NodeFlapping     Code = "node-flapping"
@@ -202,7 +201,6 @@ var Kinds = []Kind{
 	{Maintenance, Info, "Maintenance is under way."},
 	{Drained, Info, "A drained node can be removed."},
 	{CodeOneParity, Info, "An erasure code has only one parity shard."},
-	{NodeOld, Info, "A node runs an older release, which reports less."},
 	{LevelBehind, Info, "The cluster's level can be raised."},
 }
 

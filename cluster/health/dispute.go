@@ -75,8 +75,6 @@ func (p *planner) decideDispute() {
 	manual := func(text string) { remedy(text, append(starts, Op{Kind: Manual, Arg: text})...) }
 	const run, limits = "`sheep cluster recover force`", "which limits the dispute to the blocks that were lost"
 	switch {
-	case whole && !p.Map.AtLevel(8):
-		manual("raise the cluster's level with `sheep cluster upgrade`, " + limits)
 	case whole:
 		manual("keep " + names + " running until the copies are compared, " + limits + "; the primaries log what prevents that")
 	case restoring:

@@ -72,7 +72,6 @@ type Peer struct {
 // Report is what only a node itself knows.
 type Report struct {
 	Lease  bool // it serves
-	Level  int  // the highest that its program supports
 	Drives []Drive
 	Shares []Share // nil: an older release does not report them
 	// Shortages are copies that wait for room, on this node or on another.

@@ -40,8 +40,7 @@ type ForcePlan struct {
 	// Group.Old. The map then does not know what the collector has merged since.
 	Unrecorded bool
 
-	// Lacks are for the command. Below level 5 it cannot name them, so a group may get one of these
-	// copies, and has to be forced again.
+	// Lacks are for the command.
 	Lacks []state.Lack
 }
 
@@ -52,11 +51,8 @@ func (f *Facts) lacks() (list []state.Lack) {
 		if r == nil {
 			continue
 		}
-		l := state.Lack{Node: n.ID, Groups: slices.Concat(r.Lacks, r.LacksOld),
+		l := state.Lack{Node: n.ID, Doubts: r.Doubts, Groups: slices.Concat(r.Lacks, r.LacksOld),
 			NoDrive: len(r.Drives) > 0 && !slices.ContainsFunc(r.Drives, func(d Drive) bool { return !d.Absent() })}
-		if f.Map.AtLevel(7) {
-			l.Doubts = r.Doubts
-		}
 		if len(l.Groups) > 0 || l.NoDrive {
 			list = append(list, l)
 		}
@@ -144,7 +140,7 @@ func PlanForce(f Facts) ForcePlan {
 			continue
 		}
 		l := lossOf(m, v, fates, arrived(v))
-		if v.SnapID != 0 && m.AtLevel(6) && !alters(v) {
+		if v.SnapID != 0 && !alters(v) {
 			l = Loss{VDI: l.VDI, Size: l.Size, Undecodable: l.Undecodable}
 		}
 		if v.SnapID == 0 && (l.Older+l.Gone > 0 || p.layers.of(m, v) != layerLoss{}) {
@@ -178,9 +174,7 @@ func planGroups(f Facts) (ForcePlan, map[state.GroupID]fate) {
 	p, fates := ForcePlan{Groups: []state.GroupTerm{}}, map[state.GroupID]fate{}
 	m, lacks, unreadable := f.Map, f.lacks(), map[state.GroupID]bool{}
 	fateOf, back, inDoubt := m.Fates(inService(m), lacks), state.Setbacks{}, f.inDoubt()
-	if m.AtLevel(5) {
-		p.Lacks = lacks
-	}
+	p.Lacks = lacks
 	for _, s := range f.drives(Missing) {
 		p.Drives = append(p.Drives, f.name(s))
 	}
@@ -194,7 +188,7 @@ func planGroups(f Facts) (ForcePlan, map[state.GroupID]fate) {
 				complete = false
 			}
 		}
-		isLost := g.Lost() || g.standing() == lost && m.AtLevel(5) // its primary has not said so, or cannot
+		isLost := g.Lost() || g.standing() == lost // its primary has not said so, or cannot
 		if complete && !isLost && !g.Narrowed() {
 			continue
 		}

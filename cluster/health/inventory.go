@@ -141,9 +141,8 @@ func (inv *inventory) addDrives(n *state.Node, r *Report, shared map[string]*fil
 	return data
 }
 
-// addShares adds what a node has of a pool. The map stands in for a report that lacks the pool: a
-// released program reports no shares, and no node those of a pool that it does not know yet. mean
-// is the size of the node's average group.
+// addShares adds what a node has of a pool. The map stands in for a report that lacks the pool, as
+// that of a node which does not know the pool yet. mean is the size of the node's average group.
 func (inv *inventory) addShares(n *state.Node, r *Report, p *state.Pool, all placed, mean uint64) {
 	shares := slices.DeleteFunc(slices.Clone(r.Shares), func(s Share) bool { return s.Pool != p.ID })
 	if len(shares) == 0 {

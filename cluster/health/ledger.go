@@ -51,9 +51,9 @@ func (l *ledger) place(p *state.Pool, set []state.NodeID, id state.NodeID, bytes
 	}
 	var best *drive
 	if l.accepts(id, p.Class) {
-		best = l.emptiest(l.receivers(id, class), bytes, urgent || !l.m.AtLevel(3))
+		best = l.emptiest(l.receivers(id, class), bytes, urgent)
 	}
-	if best == nil && l.m.AtLevel(3) {
+	if best == nil {
 		limit := l.inZone(set, id, l.m.Node(id))
 		best = l.emptiest(slices.DeleteFunc(l.substitutes(class, set, id), func(d *drive) bool {
 			return !l.accepts(d.node.ID, p.Class) || l.inZone(set, id, d.node) > limit

@@ -22,13 +22,13 @@ func newModel(t testing.TB, nodes, groups int) *model {
 		id := state.NodeID(i)
 		c.do(state.Command{Register: &state.Register{UUID: fmt.Sprint(i), Addr: fmt.Sprintf("n%d:7000", i), Inc: 1, VNodes: 128}})
 		all = append(all, state.Member{Node: id, Inc: 1})
-		c.Reports[id] = &Report{Lease: true, Level: 4, Drives: []Drive{{Path: "/a"}, {Path: "/b"}}}
+		c.Reports[id] = &Report{Lease: true, Drives: []Drive{{Path: "/a"}, {Path: "/b"}}}
 		if i < VotersAmong(nodes) {
 			c.Voters = append(c.Voters, id)
 		}
 	}
 	c.do(state.Command{InService: &state.InService{Members: all, Leased: all}})
-	c.do(state.Command{Format: &state.Format{Cluster: "c", Copies: 3, PGs: groups, Level: 4}})
+	c.do(state.Command{Format: &state.Format{Cluster: "c", Copies: 3, PGs: groups, Level: state.OldestLevel}})
 	return c
 }
 
@@ -225,7 +225,7 @@ func TestH4RemediesAreTried(t *testing.T) {
 func TestH4NodeWithAFullLogIsNotWaitedFor(t *testing.T) {
 	c := newModel(t, 3, 8)
 	c.kill(2)
-	c.Reports[2] = &Report{Level: 4, NoRoom: &NoRoom{Path: "/a"}}
+	c.Reports[2] = &Report{NoRoom: &NoRoom{Path: "/a"}}
 	c.Peers = []Peer{{ID: 2, Report: c.Reports[2]}}
 	if r, _ := Assess(c.Facts).BestRemedy(Key{Code: CopiesMissing}); r.Text != "free space in /a of n2:7000" {
 		t.Errorf("the remedy is %q", r.Text)
@@ -289,7 +289,6 @@ func BenchmarkAssess(b *testing.B) {
 // The last node has lost its drives. Force has no place for the groups until it gets a new one.
 func TestH4ForceBeginsWithADriveForTheLastNode(t *testing.T) {
 	c := newModel(t, 3, 8)
-	c.do(state.Command{Raise: &state.Raise{Level: 5, Members: inService(c.Map)}})
 	c.do(state.Command{CreateVDI: &state.CreateVDI{Name: "single", Size: 1 << 30, Copies: 1}})
 	for _, g := range c.Map.PoolGroups(0) {
 		g.InSync = slices.DeleteFunc(slices.Clone(g.InSync), func(b state.Member) bool { return b.Node == 0 })

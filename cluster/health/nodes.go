@@ -32,8 +32,6 @@ func (v *View) findNodes() {
 			v.add(key(NodeDown), n.Addr+" is down").Since = n.Since
 		case v.unknown(n.ID):
 			v.add(key(NodeUnknown), n.Addr+" does not report that it serves, so nothing is known of its drives and shards"+v.opening(n.ID))
-		case r != nil && r.Level < 4:
-			v.add(key(NodeOld), n.Addr+" runs an older release, which does not report stalled jobs or how much it can still take")
 		}
 		if n.Draining && v.Map.Removal(n.ID).Busy == 0 {
 			switch err := v.mayRemove(n.ID, v.groups); answerOf(err) {

@@ -262,8 +262,7 @@ func (v *View) withoutMap() outage {
 		case r.Formatting:
 			return outage{code: Joining, text: "the cluster is being formatted by " + p.Addr, next: "none: this takes seconds, or up to three minutes on busy drives", kind: Wait}
 		default:
-			// Older releases do not say whether they have seen the cluster formatted.
-			formatted, elected = formatted || r.Formatted || r.Level < 3, elected || r.Leader
+			formatted, elected = formatted || r.Formatted, elected || r.Leader
 		}
 		if p.UUID != own.UUID {
 			others++

@@ -158,11 +158,6 @@ func (v *View) StopObstacles(ids ...state.NodeID) state.Obstacles {
 		o.Lacking = append(o.Lacking, slices.DeleteFunc(slices.Clone(g.led.Lacking), gone)...)
 		o.Temporary = o.Temporary || g.led.Problem == ""
 	}
-	if primary, returned, ok := v.missedReturn(ids); ok {
-		o.Reasons = append(o.Reasons, fmt.Sprintf("a group has missed the return of node %s, and would lose that copy if the node stopped: "+
-			"first run `systemctl restart sheep` on node %s", m.NodeName(returned), m.NodeName(primary)))
-		o.Lacking, o.Temporary = append(o.Lacking, primary, returned), true
-	}
 	if id, ok := v.neededVote(ids, leased); ok && len(o.Reasons) == 0 {
 		o.Reasons = append(o.Reasons, fmt.Sprintf("the cluster would lose its quorum: node %s does not serve, but still votes", m.NodeName(id)))
 	}
@@ -182,33 +177,6 @@ func (v *View) StopObstacles(ids ...state.NodeID) state.Obstacles {
 	reason(shards, "too few shards would remain: %s could not be decoded until missing shards are rebuilt")
 	reason(unlisted, "the shards of %s have not been listed since a node or a drive came or went")
 	return o
-}
-
-// missedReturn finds a group that hangs below level 11 (R6), if ids has its primary or the node
-// that has returned. A restart of the primary takes that node back. If another group has missed the
-// return of that primary, the other group's primary has to restart first.
-func (v *View) missedReturn(ids []state.NodeID) (primary, returned state.NodeID, found bool) {
-	m, missedBy := v.Map, map[state.NodeID]state.NodeID{}
-	for _, g := range m.Groups {
-		if m.AtLevel(11) || g.Primary.Node == state.NoNode || !m.MissedReturn(g) {
-			continue
-		}
-		for _, b := range g.InSync {
-			if b == m.Current(b.Node) {
-				continue
-			}
-			missedBy[b.Node] = g.Primary.Node
-			if slices.Contains(ids, b.Node) || slices.Contains(ids, g.Primary.Node) {
-				primary, returned, found = g.Primary.Node, b.Node, true
-			}
-		}
-	}
-	for range missedBy {
-		if earlier, ok := missedBy[primary]; ok {
-			primary, returned = earlier, primary
-		}
-	}
-	return primary, returned, found
 }
 
 // neededUnproven lists the copies that may lack objects, if guests would depend on them.

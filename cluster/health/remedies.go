@@ -33,7 +33,6 @@ func init() { // the functions refer to the table
 		MinCopiesLow:  (*planner).raiseMinCopies,
 		NodeDown:      (*planner).returnNode,
 		NodeUnknown:   func(p *planner) { p.manual("check that machine, and the network to it") },
-		NodeOld:       func(p *planner) { p.manual("install the release that the other nodes run") },
 		Drained:       func(p *planner) { p.offer(nil, Op{Kind: RemoveNode, Subject: p.key.Subject}) },
 		DrainBlocked:  (*planner).finishDrain,
 		DriveMissing:  (*planner).returnDrive,
@@ -213,9 +212,6 @@ func (p *planner) regainData() {
 		}
 		for _, id := range g.Holders {
 			awaited[id] = true
-		}
-		if r := p.report(g.Primary.Node); g.led.Unreadable > 0 && r != nil && r.Level < 4 && len(p.list) == 0 {
-			p.manual("upgrade " + p.name(OfNode(g.Primary.Node)) + ", whose release cannot read around bad sectors in several shards")
 		}
 	}
 	drives := slices.DeleteFunc(p.drives(Missing, Failed), func(s Subject) bool { return !awaited[s.Node] })

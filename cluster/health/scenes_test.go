@@ -36,10 +36,10 @@ func newScene(changes ...func(*scene)) *scene {
 		s.do(state.Command{Register: &state.Register{UUID: uuid, Addr: fmt.Sprintf("10.0.0.%d:7000", i+1), Inc: 1, VNodes: 128}})
 		all = append(all, state.Member{Node: id, Inc: 1})
 		s.nodes = append(s.nodes, manage.Node{ID: id, UUID: uuid, Incarnation: 1, Host: fmt.Sprint("10.0.0.", i+1), Port: 7000,
-			Self: &manage.Self{Lease: true, Leader: i == 2, Level: 4, Disks: []manage.Disk{{Path: "/srv/first"}}}})
+			Self: &manage.Self{Lease: true, Leader: i == 2, Level: state.OldestLevel, Disks: []manage.Disk{{Path: "/srv/first"}}}})
 	}
 	s.do(state.Command{InService: &state.InService{Members: all, Leased: all}})
-	s.do(state.Command{Format: &state.Format{Cluster: "c", Copies: 3, PGs: 1, Level: 4}})
+	s.do(state.Command{Format: &state.Format{Cluster: "c", Copies: 3, PGs: 1, Level: state.OldestLevel}})
 	g := s.m.Groups[0]
 	g.InSync, g.Target, g.Primary = all, []state.NodeID{0, 1, 2}, all[0]
 	for _, change := range changes {
@@ -78,7 +78,7 @@ func (s *scene) scrubbing(days int, data uint64) {
 func (s *scene) withoutMap(nodes int) {
 	s.m, s.own.Lease, s.nodes = state.New(), false, s.nodes[:nodes]
 	for i := range s.nodes {
-		s.nodes[i].Self = &manage.Self{Level: 3}
+		s.nodes[i].Self = &manage.Self{Level: state.OldestLevel}
 	}
 }
 
@@ -242,6 +242,7 @@ var scenes = map[string]func(s *scene){
 	},
 
 	"rescuing":             func(s *scene) { s.own.Rescue.Plan = &rescue.Plan{Survivors: []rescue.Peer{{Addr: addrB}}} },
+	"level too old":        func(s *scene) { s.own.Outdated = true },
 	"superseded":           func(s *scene) { s.withoutMap(1); s.own.Rescue.Successor = &rescue.Successor{Addr: addrC, Time: then} },
 	"superseded, diverged": func(s *scene) { s.own.Rescue.Successor = &rescue.Successor{Addr: addrC, Time: then, Diverged: true} },
 	"forked":               func(s *scene) { s.withoutMap(1); s.own.Fork = &rescue.Fork{Addr: addrA, Other: addrB} },
@@ -301,7 +302,6 @@ var scenes = map[string]func(s *scene){
 	"node unusable":      func(s *scene) { s.down(2); s.unusable(manage.WrongClock, 2) },
 	"node address taken": func(s *scene) { s.down(2); s.nodes[2].Taken = new(state.NodeID(7)) },
 	"node cloned":        func(s *scene) { s.nodes[1].Self.Clones = []string{"10.0.0.9:7000"} },
-	"node old":           func(s *scene) { s.nodes[1].Self.Level = 3 },
 	"node slow":          func(s *scene) { s.nodes[0].Self.SlowNodes = []string{addrC} },
 	"connection limit":   func(s *scene) { s.nodes[1].Self.Refusing = "too many connections: tenant acme has 318" },
 	"maintenance": func(s *scene) {
@@ -321,7 +321,10 @@ var scenes = map[string]func(s *scene){
 		s.nodes[0].Self.Networks = &manage.Networks{Listen: []manage.PeerListen{{Given: "10.2.0.0/24", Fault: "no address"}},
 			Paths: []manage.Path{{Node: addrB, From: "10.1.0.1", To: "10.1.0.2:7000", State: manage.PathDown, Fault: "no answer"}}}
 	},
-	"log full":         func(s *scene) { s.down(2); s.nodes[2].Self = &manage.Self{Level: 4, NoRoom: fullLog(7)} },
+	"log full": func(s *scene) {
+		s.down(2)
+		s.nodes[2].Self = &manage.Self{Level: state.OldestLevel, NoRoom: fullLog(7)}
+	},
 	"metadata damaged": func(s *scene) { s.nodes[1].Self.Metadata = &manage.Metadata{Damage: "node.json has no intact copy"} },
 	"metadata outvoted": func(s *scene) {
 		s.nodes[1].Self.Metadata = &manage.Metadata{Outvoted: true, Different: []string{addrA}}
@@ -349,9 +352,12 @@ var scenes = map[string]func(s *scene){
 		d := &s.nodes[1].Self.Disks[0]
 		d.ReturnedSeconds, d.LastFault = 60, "no answer in time"
 	},
-	"opening":                    func(s *scene) { s.unleased(); s.nodes[0].Self.Opening = replaying },
-	"opening alone":              func(s *scene) { s.withoutMap(1); s.nodes[0].Self.Opening = replaying },
-	"opening elsewhere":          func(s *scene) { s.down(2); s.nodes[2].Self = &manage.Self{Level: 4, Opening: replaying} },
+	"opening":       func(s *scene) { s.unleased(); s.nodes[0].Self.Opening = replaying },
+	"opening alone": func(s *scene) { s.withoutMap(1); s.nodes[0].Self.Opening = replaying },
+	"opening elsewhere": func(s *scene) {
+		s.down(2)
+		s.nodes[2].Self = &manage.Self{Level: state.OldestLevel, Opening: replaying}
+	},
 	"scrub in time":              func(s *scene) { s.scrubbing(27, 4<<40) },
 	"scrub overdue":              func(s *scene) { s.scrubbing(29, 4<<40) },
 	"scrub overdue, large drive": func(s *scene) { s.scrubbing(29, 16<<40) },
@@ -416,7 +422,7 @@ var scenes = map[string]func(s *scene){
 		}
 		s.nodes[1].Self.Certificates[1] = manage.Expiry{Of: "nbd", Until: then.Add(-time.Hour)}
 	},
-	"level behind": func(s *scene) { s.canLevel = 5 },
+	"level behind": func(s *scene) { s.canLevel = state.NewestLevel },
 	"backup missing": func(s *scene) {
 		s.vdi(state.CreateVDI{Name: "saved"}).LastBackup = then
 		s.vdi(state.CreateVDI{Name: "new"})

@@ -26,7 +26,7 @@ type Weakness struct {
 }
 
 // Openness is the zero value unless the cluster is open. member says that the node has a cluster.
-func (s Security) Openness(m *state.Map, member bool) Weakness {
+func (s Security) Openness(member bool) Weakness {
 	const text = "anyone who can reach this cluster has full access"
 	switch {
 	case !s.Open:
@@ -34,14 +34,14 @@ func (s Security) Openness(m *state.Map, member bool) Weakness {
 	case !member:
 		return Weakness{text, "start the nodes with --secure to change that"}
 	}
-	return Weakness{text, afterUpgrade(m, 2) + fmt.Sprintf("`sheep cluster secure %s` is step %d of 3 to change that", s.Step+1, s.Step+1)}
+	return Weakness{text, fmt.Sprintf("`sheep cluster secure %s` is step %d of 3 to change that", s.Step+1, s.Step+1)}
 }
 
 // Weaknesses are those of a secure cluster.
-func (s Security) Weaknesses(m *state.Map) (list []Weakness) {
+func (s Security) Weaknesses() (list []Weakness) {
 	warn := func(applies bool, text, next string) {
 		if applies {
-			list = append(list, Weakness{text, afterUpgrade(m, 3) + next})
+			list = append(list, Weakness{text, next})
 		}
 	}
 	warn(s.Loopback, "any local user of a node can open every VDI through the NBD port on loopback", "`sheep cluster secure --loopback closed` restricts it to root")
@@ -56,19 +56,12 @@ func (s Security) Weaknesses(m *state.Map) (list []Weakness) {
 	return list
 }
 
-func afterUpgrade(m *state.Map, level int) string {
-	if m.Formatted() && !m.AtLevel(level) {
-		return "after `sheep cluster upgrade`, "
-	}
-	return ""
-}
-
 func (v *View) findSecurity() {
 	var all Weakness
-	for _, w := range v.Security.Weaknesses(v.Map) {
+	for _, w := range v.Security.Weaknesses() {
 		all = Weakness{clauses(all.Text, w.Text), clauses(all.Next, w.Next)}
 	}
-	for code, w := range map[Code]Weakness{ClusterOpen: v.Security.Openness(v.Map, v.Own.Cluster != ""), SecurityWeak: all} {
+	for code, w := range map[Code]Weakness{ClusterOpen: v.Security.Openness(v.Own.Cluster != ""), SecurityWeak: all} {
 		if w.Text != "" {
 			v.observe(Finding{Key: Key{Code: code}, Text: w.Text, Remedies: Advice(w.Next)})
 		}

@@ -44,6 +44,7 @@ func TestConditions(t *testing.T) {
 		{"no quorum, split", manage.NoMajority, "has split the cluster", "repair the network to them; stop the guests", "continues without them"},
 		{"another diverged", manage.Degraded, "fewer than 3 copies", addrC + ", which may have writes that this cluster lacks", "loses nothing"},
 		{"another superseded", manage.Degraded, "fewer than 3 copies", "rescue --join` on " + addrC, "add new"},
+		{"level too old", manage.LevelTooOld, "needs at least level 11", "`sheep cluster upgrade`, which cannot be undone; or go back", ""},
 		{"shutting down", manage.ShuttingDown, "shutting down", "repeat `sheep cluster shutdown`", ""},
 		{"no quorum, full log", manage.NoRoomToVote, addrC + ": no space in /srv for raft's log, for 7s", "free space", "10.0.0.2"},
 		{"no quorum", manage.NoMajority, "only 1 of the 3", "start " + addrB + ", " + addrC + ", or repair the network", "--witness"},
@@ -105,17 +106,6 @@ func TestEveryWayWithoutLossComesBeforeForce(t *testing.T) {
 		safe, force, _ := strings.Cut(s.Next, "recover force")
 		if !strings.Contains(safe, "mount drive /srv/b") || !strings.Contains(safe, "start "+addrC) || !strings.Contains(force, "lost") {
 			t.Errorf("%s: %s", name, s.Next)
-		}
-	}
-}
-
-func TestUpgradeComesBeforeForce(t *testing.T) {
-	for level, want := range map[int]bool{3: true, 4: false} {
-		s, _ := newScene(func(s *scene) {
-			s.nodes[0].Self.Level, s.nodes[0].Self.Shards = level, []manage.ShardGroup{{Unreadable: 1}}
-		}).judge()
-		if strings.HasPrefix(s.Next, "upgrade "+addrA) != want {
-			t.Errorf("level %d: %s", level, s.Next)
 		}
 	}
 }

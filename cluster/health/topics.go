@@ -40,7 +40,7 @@ func (c Code) Topic() Topic {
 		return OnClocks
 	case NodeCrashing, NodeFlapping:
 		return OnRestarts
-	case NodeOld, LevelBehind:
+	case LevelBehind:
 		return OnVersions
 	case MirrorBehind, MirrorDiverged, MirrorDiffers, NotMirrored:
 		return OnMirrors

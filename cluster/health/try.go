@@ -124,7 +124,7 @@ func (t *trial) editNode(id state.NodeID) *state.Node {
 }
 
 func (t *trial) editReport(id state.NodeID) *Report {
-	r := *cmp.Or(t.Reports[id], &Report{Level: state.NewestLevel})
+	r := *cmp.Or(t.Reports[id], new(Report))
 	r.Drives, r.Led = slices.Clone(r.Drives), slices.Clone(r.Led)
 	t.Reports[id] = &r
 	return &r

@@ -11,8 +11,6 @@ func TestARuleKeepsAnExportedSnapshot(t *testing.T) {
 	const host = "nqn.2026-12.test:a"
 	d := newDirectory(t)
 	node := []state.Member{d.m.Current(0)}
-	d.must(state.Command{Raise: &state.Raise{Level: 3, Members: node}})
-	d.must(state.Command{Raise: &state.Raise{Level: 4, Members: node}})
 	d.must(state.Command{SetPortal: &state.SetPortal{By: node[0], Addr: "10.0.0.1:4420"}})
 	d.set("2 hourly")
 	pass := func(hours int) (kept bool) {

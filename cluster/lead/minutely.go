@@ -71,9 +71,6 @@ func (n *minutes) setbackOf(m *state.Map, vdis []*state.VDI, now time.Time) (fai
 // everyMinute begins one batch of minutely snapshots, and deletes the expired ones. begun are the
 // commands that byRules proposes at the same time. Only Run calls it, once in a rulesPeriod.
 func (l *Leader) everyMinute(ctx context.Context, m *state.Map, now time.Time, begun []due) {
-	if !m.AtLevel(5) {
-		return
-	}
 	var others []workingVDI
 	for _, d := range begun {
 		others = append(others, closedBy(m, d.cmd)...)

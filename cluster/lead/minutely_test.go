@@ -14,7 +14,6 @@ import (
 // newGuests makes guests of three VDIs each, of which the first has a writer.
 func newGuests(t *testing.T, count int) *directory {
 	d := newDirectory(t)
-	d.must(state.Command{Raise: &state.Raise{Level: 5, Members: []state.Member{{Node: 0, Inc: 1}}}})
 	for i := range 3 * count {
 		name := fmt.Sprint("disk", i)
 		d.must(state.Command{CreateVDI: &state.CreateVDI{Name: name, Size: 1 << 20}})

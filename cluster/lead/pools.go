@@ -25,9 +25,6 @@ type idlePools struct {
 
 // look notes which pools a new map leaves unused.
 func (ip *idlePools) look(m *state.Map) {
-	if !m.AtLevel(3) {
-		return
-	}
 	unused, used, due := m.UnusedPools(), map[uint16]bool{}, map[uint16]time.Time{}
 	shared := func(s *state.Session) bool { return !s.Read && m.VDI(s.Vid).Shared }
 	for _, p := range m.LivePools() {

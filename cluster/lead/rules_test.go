@@ -56,7 +56,7 @@ func newDirectory(t *testing.T) *directory {
 	node := []state.Member{{Node: 0, Inc: 1}}
 	d.must(state.Command{Register: &state.Register{UUID: "node", VNodes: 64, Inc: 1, Boot: "b"}})
 	d.must(state.Command{InService: &state.InService{Members: node, Leased: node}})
-	d.must(state.Command{Format: &state.Format{Cluster: "here", Copies: 1, PGs: 1, Level: 2}})
+	d.must(state.Command{Format: &state.Format{Cluster: "here", Copies: 1, PGs: 1, Level: state.OldestLevel}})
 	d.must(state.Command{CreateVDI: &state.CreateVDI{Name: "a", Size: 1 << 20}})
 	return d
 }

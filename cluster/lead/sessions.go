@@ -97,7 +97,7 @@ func (l *Leader) sessions(ctx context.Context, m *state.Map) {
 	expired := l.programs.expired(now)
 	l.mu.Unlock()
 	for _, id := range expired {
-		name, cmd := fmt.Sprintf("end of session %d", id), &state.Command{CloseSess: &state.CloseSess{ID: id, Silent: m.AtLevel(2)}}
+		name, cmd := fmt.Sprintf("end of session %d", id), &state.Command{CloseSess: &state.CloseSess{ID: id, Silent: true}}
 		l.task(ctx, name, func(ctx context.Context) bool { return l.propose(ctx, name, cmd) })
 	}
 }

@@ -17,9 +17,6 @@ const (
 
 // temporaries returns the temporary snapshots that can be purged while their commands read them.
 func temporaries(m *state.Map) (list []*state.VDI) {
-	if !m.AtLevel(2) {
-		return nil
-	}
 	for _, v := range m.VDIs {
 		if v.Temporary() {
 			list = append(list, v)
@@ -45,7 +42,7 @@ func (l *Leader) purgeTemporaries(ctx context.Context, m *state.Map) {
 func temporariesDue(m *state.Map, temporaries []*state.VDI, now time.Time) (list []due) {
 	for _, v := range temporaries {
 		if now.Sub(v.Frozen).Abs() > temporaryAgeMax && m.ExportOf(v) == nil {
-			cmd := &state.Command{DeleteVDI: &state.DeleteVDI{Name: v.Name, Snap: v.Tag, Purge: m.AtLevel(3)}}
+			cmd := &state.Command{DeleteVDI: &state.DeleteVDI{Name: v.Name, Snap: v.Tag, Purge: true}}
 			list = append(list, due{fmt.Sprintf("end of temporary snapshot %06x", v.Vid), cmd})
 		}
 	}

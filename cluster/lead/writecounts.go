@@ -13,7 +13,7 @@ const countPeriod = 30 * time.Second
 
 // countWrites records the write counts that have risen. Only Run calls it.
 func (l *Leader) countWrites(ctx context.Context, m *state.Map) {
-	if time.Since(l.counted) < countPeriod || !m.AtLevel(4) {
+	if time.Since(l.counted) < countPeriod {
 		return
 	}
 	var counts map[state.NodeID]uint64

@@ -54,7 +54,7 @@ func (m *Manager) EndAcknowledgement(ctx context.Context, r FindingRequest) ([]h
 func (m *Manager) changeFindings(ctx context.Context, r FindingRequest, command func(*health.Finding) state.Command) ([]health.Finding, error) {
 	now, err := m.Cluster.Family(ctx, "")
 	if err == nil {
-		err = Supported(now, new(command(new(health.Finding))))
+		err = needFormat(now)
 	}
 	if err != nil {
 		return nil, err

@@ -298,7 +298,7 @@ func (c *Client) AddDisk(ctx context.Context, dir string) error {
 }
 
 // DiskDoubt says why a directory of the node's machine may not be the disk that is meant; "":
-// nothing speaks against it, or the node is too old to tell.
+// nothing speaks against it, or the node does not answer.
 func (c *Client) DiskDoubt(ctx context.Context, dir string) string {
 	var d DiskDoubt
 	if err := c.Call(ctx, http.MethodPost, "/v1/disk/doubt", DiskRequest{dir}, &d); err != nil {

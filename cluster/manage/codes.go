@@ -96,8 +96,7 @@ func (f Footprint) Plus(o Footprint) Footprint {
 // Footprints are the footprints of VDIs by vid.
 type Footprints map[uint32]Footprint
 
-// Footprints requests the footprints in the groups that the node is primary of, or in all. It needs
-// level 3.
+// Footprints requests the footprints in the groups that the node is primary of, or in all.
 func (c *Client) Footprints(ctx context.Context, all bool) (Footprints, error) {
 	path := "/v1/footprints"
 	if all {
@@ -107,7 +106,7 @@ func (c *Client) Footprints(ctx context.Context, all bool) (Footprints, error) {
 }
 
 // FootprintsOf returns the footprints that go with the usage of the whole cluster. It asks the
-// nodes only if a pool has a code, so it works with every release.
+// nodes only if a pool has a code.
 func (m *Manager) FootprintsOf(ctx context.Context, now *state.Map, usage Usage) (Footprints, error) {
 	if HasCodes(now) {
 		return m.Reports.Footprints(ctx, true)
@@ -169,9 +168,7 @@ const (
 // CompactVDI encodes the data of a VDI, its snapshots and their clones now, and waits for that.
 // What guests write meanwhile may be left. If ctx ends, the cluster encodes the rest in its time.
 func (c *Client) CompactVDI(ctx context.Context, r VDIRequest) (v VDI, err error) {
-	if _, err = c.Compactable(ctx, r.Name); err == nil { // an older node lacks the route
-		err = c.Stream(ctx, c.Observer, http.MethodPost, "/v1/vdis/"+url.PathEscape(r.Name)+"/compact", struct{}{}, &v)
-	}
+	err = c.Stream(ctx, c.Observer, http.MethodPost, "/v1/vdis/"+url.PathEscape(r.Name)+"/compact", struct{}{}, &v)
 	return v, err
 }
 

@@ -37,7 +37,7 @@ const (
 // Conditions are all of them, the worst first.
 var Conditions = []Condition{Unformatted, Superseded, Rescuing, Forked, LevelTooOld, Joining, ShuttingDown, NoRoomToVote, NoMajority, CutOff, Electing, DisksLost, DataAway, Returning, TooFewCopies, Slow, Split, DiskMissing, SlowNode, Degraded, DriveSlow, Detour, Moving, Running}
 
-// State is the word for it that Status.State had in the first release.
+// State is the word for it in Status.State.
 func (c Condition) State() string {
 	switch c {
 	case Unformatted, Joining, Degraded, Running:

@@ -14,7 +14,6 @@ type CreateRequest struct {
 	Name   string `json:"name" required:"true"`
 	Size   uint64 `json:"size,omitempty" description:"bytes of an empty VDI"`
 	Copies int    `json:"copies,omitempty" description:"absent: the cluster's default"`
-	Shared bool   `json:"shared,omitempty" description:"deprecated: the same as multiWriter"`
 	From   string `json:"from,omitempty" description:"NAME:SNAPSHOT to clone, in place of size and copies"`
 
 	MultiWriter bool   `json:"multiWriter,omitempty" description:"several clients may write it at once"`
@@ -30,7 +29,6 @@ type CreateRequest struct {
 // CreateVDI creates a VDI. A preallocated VDI or a full copy appears only when it is complete.
 func (m *Manager) CreateVDI(ctx context.Context, r CreateRequest) (VDI, error) {
 	source, snap, _ := strings.Cut(r.From, ":")
-	r.MultiWriter = r.MultiWriter || r.Shared
 	if err := r.check(snap); err != nil {
 		return VDI{}, err
 	}

@@ -39,7 +39,7 @@ func (m *Manager) DeleteVDI(ctx context.Context, r DeleteRequest) (Deletion, err
 	if now == nil {
 		return Deletion{}, missing
 	}
-	cmd := &state.DeleteVDI{Name: r.Name, Snap: r.Snapshot, Purge: r.Purge && now.AtLevel(3)}
+	cmd := &state.DeleteVDI{Name: r.Name, Snap: r.Snapshot, Purge: r.Purge}
 	snaps := now.Snapshots(r.Name)
 	all := r.WithSnapshots && len(snaps) > 0 // also those that a deleted VDI has left
 	if cmd.Purge && (v != nil || !all) {

@@ -29,7 +29,7 @@ func (c *Client) OwnEvents(ctx context.Context, f events.Filter) (EventLog, erro
 func (c *Client) events(ctx context.Context, f events.Filter, self bool) (EventLog, error) {
 	q := url.Values{"since": {f.Since.Format(time.RFC3339Nano)}, "limit": {strconv.Itoa(f.Limit)},
 		"all": {strconv.FormatBool(f.Routine)}, "local": {strconv.FormatBool(f.Local)}, "self": {strconv.FormatBool(self)}}
-	if f.Subject != "" { // nodes before release 0.9 refuse it
+	if f.Subject != "" { // an empty parameter is refused
 		q.Set("vdi", f.Subject)
 	}
 	return fetch[EventLog](ctx, c, http.MethodGet, "/v1/events/log?"+q.Encode(), nil)

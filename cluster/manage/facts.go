@@ -38,7 +38,7 @@ func FactsOf(m *state.Map, nodes []Node, now time.Time) health.Facts {
 			voters = max(voters, n.Self.Voters)
 		}
 	}
-	if voters == 0 { // older releases do not report it
+	if voters == 0 { // no node has a lease
 		voters = health.VotersAmong(len(nodes))
 	}
 	for len(f.Voters) < voters {
@@ -95,7 +95,7 @@ func upAt(m *state.Map, addr string) *state.Node {
 }
 
 func reportOf(s *Self) *health.Report {
-	r := &health.Report{Lease: s.Lease, Level: max(s.Level, 1), Lacks: s.Lacks, Doubts: s.Doubts, LacksOld: s.LacksOld, Stalls: s.Stalls, Leader: s.Leader, Formatted: s.Formatted,
+	r := &health.Report{Lease: s.Lease, Lacks: s.Lacks, Doubts: s.Doubts, LacksOld: s.LacksOld, Stalls: s.Stalls, Leader: s.Leader, Formatted: s.Formatted,
 		Listing: s.Listing, Incomplete: s.Incomplete,
 		Formatting: s.Formatting, Damaged: s.Rot.Damaged > 0, Fork: s.Fork, Clones: s.Clones, SlowNodes: s.SlowNodes, DetourAddrs: s.Detours,
 		Crashes: s.Crashes, Trash: s.Trash, Refusing: s.Refusing, DriveHangs: s.DriveHangs, TokensInUse: s.TokensInUse,
@@ -113,9 +113,6 @@ func driveOf(d Disk) health.Drive {
 	drive := health.Drive{ID: d.ID, Path: d.Path, Class: d.Class, Fault: d.Fault, FileSystem: d.FileSystem,
 		Size: d.Size, Free: d.Avail, Data: *cmp.Or(d.Data, &d.Used), Full: d.Full, Near: d.Near, Inodes: d.Inodes, ScrubBegan: d.Scrub.Started,
 		Quarantine: health.Quarantine(d.Quarantine), Returned: time.Duration(d.ReturnedSeconds) * time.Second, LastFault: d.LastFault}
-	if parts := uint64(max(d.Sharing, 1)); d.FileSystem == "" { // an older release does not say with which drives it shares
-		drive.Size, drive.Free = d.Size/parts, d.Avail/parts
-	}
 	drive.Writable = *cmp.Or(d.Writable, new(state.Writable(int64(min(drive.Free, math.MaxInt64)))))
 	switch {
 	case d.State == "missing":

@@ -75,7 +75,6 @@ func (m *Manager) ForceRecovery(ctx context.Context, r ForceRequest) (ForcePlan,
 		}
 		if err == nil {
 			m.adviseComparison(now, p.Losses)
-			m.adviseFullBackups(now, p.Losses)
 		} else if errors.Is(err, state.ErrStale) && p.Untouched > 0 && len(p.Missing) > 0 {
 			err = Refuse(state.ErrStale, "", "no node of %d groups is in service: if those nodes never return, drain each of them first, "+
 				"as with `sheep node drain %d`", p.Untouched, p.Missing[0])
@@ -101,15 +100,6 @@ func (m *Manager) confirmForce(ctx context.Context, then *state.Map, was *health
 			"nothing was changed: run it again")
 	}
 	return err
-}
-
-// adviseFullBackups is for a cluster below level 6, whose map cannot record that a force has
-// changed snapshots.
-func (m *Manager) adviseFullBackups(now *state.Map, losses []health.Loss) {
-	if !now.AtLevel(6) && slices.ContainsFunc(losses, func(l health.Loss) bool { return !l.Backup.IsZero() }) {
-		m.warn("", "Warning: below level 6, later backups of the affected VDIs would build on data that they no longer have. "+
-			"Delete their snapshots whose tags begin with backup-, so that the next backups are full ones.")
-	}
 }
 
 func (m *Manager) planForce(ctx context.Context, now *state.Map) (health.ForcePlan, error) {

@@ -96,7 +96,7 @@ func TestRecoverSaysHowOld(t *testing.T) {
 		step(state.Command{Register: &state.Register{UUID: addr, Addr: addr, VNodes: 64, Inc: 7, Boot: "b"}})
 	}
 	step(state.Command{InService: &state.InService{Members: all, Leased: all}})
-	step(state.Command{Format: &state.Format{Cluster: "c", Copies: 4, MinCopies: 1, PGs: 1, Level: 2}})
+	step(state.Command{Format: &state.Format{Cluster: "c", Copies: 4, MinCopies: 1, PGs: 1, Level: state.OldestLevel}})
 	step(state.Command{CreateVDI: &state.CreateVDI{Name: "a", Size: 10 << 20}})
 	end(0) // 03:08
 	end(1)

@@ -63,7 +63,7 @@ func (m *Manager) GetHistory(ctx context.Context, r VDIRequest) (History, error)
 // knownChanges is KnownUsage with the blocks that were trimmed or zeroed above older data.
 func (m *Manager) knownChanges(ctx context.Context, now *state.Map) Usage {
 	usage := m.KnownUsage(ctx, now)
-	if usage == nil || !now.AtLevel(3) {
+	if usage == nil {
 		return usage
 	}
 	ctx, cancel := context.WithTimeout(ctx, usageTimeout)
@@ -159,7 +159,7 @@ func (m *Manager) rollBackGroup(ctx context.Context, now *state.Map, r GroupRoll
 	}
 	group, list := &state.GroupRollback{}, []Snapshot{}
 	for i, name := range r.VDIs {
-		one := state.Rollback{Name: name, Undo: r.Undo, Purge: r.Purge && now.AtLevel(3)}
+		one := state.Rollback{Name: name, Undo: r.Undo, Purge: r.Purge}
 		if !r.Undo {
 			one.Snap, list = fmt.Sprint(targets[i].SnapID), append(list, SnapshotOf(targets[i]))
 		}

@@ -4,6 +4,7 @@ import (
 	"context"
 	"net/http"
 	"net/url"
+	"slices"
 
 	"github.com/sheepdog-go/sheepdog/cluster/state"
 )
@@ -28,8 +29,7 @@ func (c *Client) HostSecrets(ctx context.Context, r HostRequest) (HostSecrets, e
 }
 
 // RenewHostSecret replaces the secrets of a host, and returns the new ones. The host's connections
-// stay. Its old secrets work until it has used the new ones, or EndOldSecretsOf ends them; below
-// level 5 they end at once.
+// stay. Its old secrets work until it has used the new ones, or EndOldSecretsOf ends them.
 func (c *Client) RenewHostSecret(ctx context.Context, r HostRequest) (HostSecrets, error) {
 	secrets, err := c.hostSecrets(ctx, http.MethodPost, r)
 	if err != nil {
@@ -39,15 +39,7 @@ func (c *Client) RenewHostSecret(ctx context.Context, r HostRequest) (HostSecret
 	if unknown != nil { // the secrets are replaced, and must reach the caller
 		return secrets, nil
 	}
-	granted, connected := false, false
-	for _, x := range now.Exports {
-		if h := x.Host(r.Host); h != nil {
-			granted, connected = true, connected || h.Connected() && !h.NoAuth
-		}
-	}
-	if connected && !now.AtLevel(5) {
-		c.warn("", "Warning: the host is connected. Give it the new secrets now, or it cannot reconnect after a path has failed.")
-	} else if !granted {
+	if !slices.ContainsFunc(now.Exports, func(x *state.Export) bool { return x.Host(r.Host) != nil }) {
 		c.warn("", mistypedHost, r.Host)
 	}
 	return secrets, nil
@@ -98,9 +90,6 @@ func (m *Manager) endOldSecrets(ctx context.Context, host string) (Done, error) 
 	now, err := m.Cluster.Map(ctx)
 	if err != nil {
 		return Done{}, err
-	}
-	if now.Formatted() && !now.AtLevel(5) { // old secrets have ended with their renewal
-		return Done{OK: true}, nil
 	}
 	granted, user := false, ""
 	for _, x := range now.Exports {

@@ -59,6 +59,8 @@ func (b Behind) String() string {
 // Words is the line that `cluster info` has for it; "" when there is nothing to say.
 func (l *Levels) Words() string {
 	switch {
+	case l.Now < state.OldestLevel && l.Newest < state.OldestLevel: // an older node has answered
+		return fmt.Sprintf("%d, which is too old for this release: install it on all nodes, restart them, and run `sheep cluster upgrade`", l.Now)
 	case l.Can > l.Now && l.Can >= state.OldestLevel:
 		return fmt.Sprintf("%d; all nodes and clients support level %d: `sheep cluster upgrade` raises it, after which older releases cannot be used", l.Now, l.Can)
 	case l.Now < l.Newest:

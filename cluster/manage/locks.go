@@ -162,7 +162,7 @@ func (m *Manager) HandOver(ctx context.Context, r HandoverRequest) (VDI, error) 
 	if err := m.awaitThaw(ctx, now, r.Name); err != nil {
 		return VDI{}, err
 	}
-	cmd.ReadOnly = r.ReadOnly && now.AtLevel(7) // below, no guest is a writer before it has written
+	cmd.ReadOnly = r.ReadOnly
 	return m.pinned(now, r.Name, "").changeVDI(ctx, now, r.Name, state.Command{HandoverVDI: cmd})
 }
 

@@ -43,13 +43,11 @@ type NodeMaintenance struct {
 	Restart bool      `json:"restart,omitempty" description:"it also ends when the node has restarted"`
 }
 
-// MaintenanceOf lists the nodes in maintenance, and those that queue for a restart below level 3.
+// MaintenanceOf lists the nodes in maintenance.
 func MaintenanceOf(m *state.Map) (list []NodeMaintenance) {
 	for _, n := range m.Nodes {
 		if x := n.Maintenance; m.InMaintenance(n.ID) {
 			list = append(list, NodeMaintenance{m.NodeName(n.ID), n.Up, x.Until, x.Restart})
-		} else if t := m.Ticket(n.ID); t != nil && !n.Removed && !expired(t) {
-			list = append(list, NodeMaintenance{m.NodeName(n.ID), n.Up, t.Created.Add(ticketLifetime), true})
 		}
 	}
 	return list
@@ -68,14 +66,11 @@ func (n NodeMaintenance) Text() string {
 // the node has given up its roles. If the cluster cannot spare the node, the error wraps
 // ErrUnconfirmed. The cluster itself decides that, so of two simultaneous requests for nodes that
 // must not stop together, one is refused or waits.
-//
-// Below level 3 only a request with Restart is possible, and it only waits for the node's turn.
 func (m *Manager) StartMaintenance(ctx context.Context, r MaintenanceRequest) (StopCheck, error) {
 	if most := int(state.MaintenanceMax.Seconds()); r.Seconds < 0 || r.Seconds > most || r.Wait < 0 || r.Wait > most {
 		return StopCheck{}, Malformed("a maintenance, and the wait for it, can last up to %v", state.MaintenanceMax)
 	}
 	t := &turn{Manager: m, request: r, deadline: time.Now().Add(time.Duration(r.Wait) * time.Second)}
-	defer t.leaveQueue(ctx)
 	for {
 		done, err := t.try(ctx)
 		if done {
@@ -88,7 +83,6 @@ func (m *Manager) StartMaintenance(ctx context.Context, r MaintenanceRequest) (S
 			return StopCheck{}, err
 		}
 	}
-	t.queued = false // the ticket stays until the restart
 	if err := m.awaitHandOver(ctx, t.id); err != nil {
 		return StopCheck{}, err
 	}
@@ -103,28 +97,18 @@ type turn struct {
 
 	id       state.NodeID
 	check    StopCheck
-	queued   bool   // it has a ticket
 	reported string // what it waits for
 }
 
 // try makes one attempt. It returns false and no error if another one should follow.
 func (t *turn) try(ctx context.Context) (done bool, err error) {
 	r := t.request
-	now, n, err := t.findNode(ctx, r.Node)
+	_, n, err := t.findNode(ctx, r.Node)
 	if err != nil {
 		return false, err
 	}
 	t.id = n.ID
 	start := &state.StartMaintenance{Node: n.ID, For: cmp.Or(time.Duration(r.Seconds)*time.Second, DefaultMaintenance), Restart: r.Restart}
-	byTicket := r.Restart && !now.AtLevel(3)
-	if byTicket {
-		err = t.joinQueue(ctx)
-	} else {
-		err = Supported(now, &state.Command{StartMaintenance: start})
-	}
-	if err != nil {
-		return false, err
-	}
 	s, err := t.survey(ctx, t.Reports.Nodes)
 	if err == nil && s.obstacles(n.ID).Permit(r.Restart) {
 		s, err = t.survey(ctx, t.testedNodes)
@@ -134,16 +118,10 @@ func (t *turn) try(ctx context.Context) (done bool, err error) {
 	}
 	t.check = s.check(n.ID)
 	o := s.obstacles(n.ID)
-	if byTicket {
-		t.addQueue(ctx, s.now, &o)
-	}
 	if !o.Permit(r.Restart) {
 		if start.Force, err = t.giveUp(o); !start.Force {
 			return false, err
 		}
-	}
-	if byTicket {
-		return true, nil
 	}
 	_, _, err = t.change(ctx, nil, "", state.Command{StartMaintenance: start})
 	if errors.Is(err, syscall.EBUSY) { // another node was quicker
@@ -245,11 +223,8 @@ func (m *Manager) mustHandOverLead(ctx context.Context, now *state.Map, id state
 // EndMaintenance lets a node take its roles again. If the node is down, rebuild-after applies
 // again. It is no error if the node is not in maintenance.
 func (m *Manager) EndMaintenance(ctx context.Context, r NodeRequest) (Done, error) {
-	now, n, err := m.findNode(ctx, r.Node)
+	_, n, err := m.findNode(ctx, r.Node)
 	if err == nil {
-		err = m.returnTicket(ctx, n.ID)
-	}
-	if err == nil && now.AtLevel(3) {
 		_, _, err = m.change(ctx, nil, "", state.Command{EndMaintenance: &state.EndMaintenance{Node: n.ID}})
 	}
 	return Done{OK: err == nil}, err

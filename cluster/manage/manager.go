@@ -166,7 +166,7 @@ func (m *Manager) Await(ctx context.Context, name string, index uint64, done fun
 // command against now, unless that is nil.
 func (m *Manager) change(ctx context.Context, now *state.Map, name string, cmd state.Command) (state.Result, *state.Map, error) {
 	if now != nil {
-		if err := cmp.Or(Supported(now, &cmd), now.Admit(&cmd)); err != nil { // older nodes do not call Admit
+		if err := cmp.Or(Supported(now, &cmd), now.Admit(&cmd)); err != nil {
 			return state.Result{}, nil, err
 		}
 	}
@@ -182,11 +182,19 @@ func (m *Manager) change(ctx context.Context, now *state.Map, name string, cmd s
 	return r, now, nil
 }
 
+// needFormat refuses an unformatted cluster.
+func needFormat(now *state.Map) error {
+	if !now.Formatted() {
+		return state.ErrUnformatted
+	}
+	return nil
+}
+
 // Supported refuses a command that the cluster's level does not have. A node of an older release
 // could not even parse it.
 func Supported(now *state.Map, cmd *state.Command) error {
-	if !now.Formatted() {
-		return state.ErrUnformatted
+	if err := needFormat(now); err != nil {
+		return err
 	}
 	if _, err := now.EncodeCommand(cmd); err != nil {
 		text, _, _ := strings.Cut(err.Error(), ": ") // the rest is advice for the command line

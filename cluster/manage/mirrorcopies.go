@@ -13,10 +13,7 @@ import (
 // freeCopies proposes a command that makes the copies of a set writable, and reports those that had
 // left the set. They are older than the others, and do not keep their originals' names (M6).
 func (m *Manager) freeCopies(ctx context.Context, before *state.Map, set *state.MirrorSet, cmd state.Command) error {
-	now, err := m.renameStale(ctx, before, &cmd)
-	if err == nil {
-		_, _, err = m.change(ctx, now, "", cmd)
-	}
+	_, _, err := m.change(ctx, before, "", cmd)
 	after, unread := m.Cluster.Map(ctx)
 	if unread != nil {
 		if err == nil && len(set.Left) > 0 {
@@ -86,39 +83,13 @@ func (m *Manager) adviseComparison(now *state.Map, losses []health.Loss) {
 	}
 }
 
-// receivesNew reports whether a standby has begun the first copy of a VDI. Below level 4 its map
-// does not have that VDI's name.
+// receivesNew reports whether a standby has begun the first copy of a VDI.
 func receivesNew(m *state.Map, set *state.MirrorSet) bool {
 	prefix := state.MirrorStagingName(set.Name, "")
 	return set.Role == state.MirrorStandby && slices.ContainsFunc(m.MirrorStaging(set.Name), func(v *state.VDI) bool {
 		id, _, _ := strings.Cut(strings.TrimPrefix(v.Name, prefix), "@")
 		return v.Disk > set.Version && m.Member(set.Name, id) == nil
 	})
-}
-
-// renameStale does below level 4 what the command itself does from then on. It returns the map
-// afterwards.
-func (m *Manager) renameStale(ctx context.Context, now *state.Map, cmd *state.Command) (*state.Map, error) {
-	stale := now.FreedCopies(cmd)
-	if now.AtLevel(4) || len(stale) == 0 {
-		return now, nil
-	}
-	busy := func(r state.Result) bool { return r.Code == state.Busy }
-	var last state.Result
-	for _, v := range stale {
-		leave := &state.SetVDI{Name: v.Name, Settings: map[string]string{state.MirrorSetting: ""}}
-		_, err := m.doWhile(ctx, state.Command{SetVDI: leave}, busy)
-		if err == nil {
-			last, err = m.doWhile(ctx, state.Command{RenameVDI: &state.RenameVDI{Name: v.Name, New: now.StaleName(v)}}, busy)
-		}
-		if err != nil {
-			return nil, fmt.Errorf("%s had left the set, and must get another name before you repeat the command: %w", v.Name, err)
-		}
-	}
-	if _, err := m.Await(ctx, "", last.Index, func(*state.Map) (bool, error) { return true, nil }); err != nil {
-		return nil, err
-	}
-	return m.Cluster.Map(ctx)
 }
 
 // ageOf describes the data of a copy that has left its set.

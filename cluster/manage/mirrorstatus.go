@@ -25,7 +25,7 @@ type Mirrors struct {
 	Cluster string         `json:"cluster" description:"the identity by which the other site knows this one"`
 	Now     time.Time      `json:"now" description:"this site's clock"`
 	Sets    []MirrorStatus `json:"sets"`
-	Level   int            `json:"level,omitempty" description:"the cluster's level; absent before release 0.4"`
+	Level   int            `json:"level,omitempty" description:"the cluster's level"`
 }
 
 // MirrorCondition sums up a set.
@@ -75,7 +75,7 @@ type MirrorReport struct {
 	Equal time.Time `json:"equal,omitzero" description:"the standby has all writes until this time, by the clock of the site that gets the report"`
 	Every int       `json:"every,omitempty" description:"seconds between two rounds"`
 	Error string    `json:"error,omitempty" description:"why the round failed"`
-	// OtherSite is for the service's own site, from level 4 on.
+	// OtherSite is for the service's own site.
 	OtherSite string `json:"otherSite,omitempty" description:"the nodes of the other site that the service was given, with commas"`
 	Self      bool   `query:"self" json:"-" description:"1: do not pass it on to the other nodes"`
 }
@@ -210,7 +210,11 @@ func (st *MirrorStatus) Text() string {
 
 // Mirrors lists the mirror sets. A user below a reader gets those that its grants name.
 func (c *Client) Mirrors(ctx context.Context) (Mirrors, error) {
-	return fetch[Mirrors](ctx, c, http.MethodGet, "/v1/mirrors", nil)
+	list, err := fetch[Mirrors](ctx, c, http.MethodGet, "/v1/mirrors", nil)
+	if err == nil && list.Cluster != "" && list.Level < state.OldestLevel { // an older node has answered
+		return Mirrors{}, state.ErrOutdated
+	}
+	return list, err
 }
 
 // ReportMirror hands a report to all nodes that are up.

@@ -41,9 +41,9 @@ func (g PlacementGain) Text() string {
 		units.Human(g.Now), units.Human(g.ByCapacity), g.MovePercent)
 }
 
-// PlacementOf returns nil below level 3, where there is no choice.
+// PlacementOf returns nil for an unformatted cluster.
 func PlacementOf(m *state.Map) *Placement {
-	if !m.Formatted() || !m.AtLevel(3) {
+	if !m.Formatted() {
 		return nil
 	}
 	p := &Placement{Mode: cmp.Or(m.Settings.Placement, state.ByVNodes), FillLimit: m.Settings.FillLimitPercent()}

@@ -68,10 +68,9 @@ type OfferedVDI struct {
 
 // ConfirmRequest tells a site what the other site has.
 type ConfirmRequest struct {
-	Set   string `path:"set" json:"-"`
-	Peer  string `json:"peer" required:"true" description:"the identity of the caller's cluster"`
-	Round string `json:"round,omitempty" description:"the round that the standby has received"`
-	// Joining is only for a site at level 4.
+	Set      string                `path:"set" json:"-"`
+	Peer     string                `json:"peer" required:"true" description:"the identity of the caller's cluster"`
+	Round    string                `json:"round,omitempty" description:"the round that the standby has received"`
 	Joining  *[]state.MirrorJoiner `json:"joining,omitempty" description:"the VDIs that this round lacks at the standby"`
 	Diverged uint64                `json:"diverged,omitempty" description:"the sites conflict: this site's 'since' of the set"`
 }

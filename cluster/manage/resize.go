@@ -62,8 +62,6 @@ func (m *Manager) shrink(ctx context.Context, now *state.Map, r ShrinkRequest) (
 		err = now.CheckUnexported(v)
 	case r.Size >= v.Size:
 		err = Refuse(fs.ErrInvalid, "", "the VDI has only %d bytes", v.Size)
-	case !now.AtLevel(2):
-		err = Refuse(fs.ErrInvalid, NeedsUpgrade, "shrinking needs level 2, and the cluster is at level 1")
 	case v.Shared:
 		err = Refuse(fs.ErrInvalid, "", "a VDI that allows several writers cannot shrink")
 	case len(open) > 0:

@@ -31,15 +31,8 @@ func (m *Manager) warnOfSectors(v VDI) {
 
 // createSharedCopy makes a full copy, and then shares it.
 func (m *Manager) createSharedCopy(ctx context.Context, r CreateRequest) (VDI, error) {
-	now, err := m.Cluster.Family(ctx, r.Name)
-	if err == nil {
-		err = Supported(now, new(shareCommand(r.Name, true)))
-	}
-	if err == nil {
-		r.MultiWriter, r.Shared = false, false
-		_, err = m.createFilled(ctx, r)
-	}
-	if err != nil {
+	r.MultiWriter = false
+	if _, err := m.createFilled(ctx, r); err != nil {
 		return VDI{}, err
 	}
 	return m.ShareVDI(ctx, VDIRequest{Name: r.Name})

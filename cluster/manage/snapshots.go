@@ -158,7 +158,7 @@ func (m *Manager) rollBack(ctx context.Context, now *state.Map, r RollbackReques
 	if v.Equals(snap) {
 		text = fmt.Sprintf("VDI %s has had no writer since it was rolled back to snapshot %s, so this changes nothing.", r.Name, r.Snapshot)
 	}
-	cmd := state.Command{Rollback: &state.Rollback{Name: r.Name, Snap: r.Snapshot, Purge: r.Purge && now.AtLevel(3)}}
+	cmd := state.Command{Rollback: &state.Rollback{Name: r.Name, Snap: r.Snapshot, Purge: r.Purge}}
 	if err := m.confirmTrashing(ctx, now, cmd, "", text); err != nil {
 		return VDI{}, err
 	}

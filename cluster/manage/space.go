@@ -76,8 +76,7 @@ type SpaceRequest struct {
 	Compress *bool  `query:"compress"`
 }
 
-// Space returns how much more can be written to each pool. Released nodes answer with the code
-// NoRoute.
+// Space returns how much more can be written to each pool.
 func (c *Client) Space(ctx context.Context) (Space, error) { return c.SpaceFor(ctx, SpaceRequest{}) }
 
 // SpaceFor is Space for the pool that a new VDI with these settings would be in.

@@ -32,7 +32,7 @@ func layout(t *testing.T, spec string, used uint64) (*state.Map, []Node) {
 		nodes = append(nodes, Node{ID: state.NodeID(i), Host: fmt.Sprint("n", i), Zone: zone, VNodes: 64,
 			Self: &Self{Disks: []Disk{{ID: "d", Path: "/d", Size: size*gib + state.WriteMargin}}}})
 	}
-	do(state.Command{Format: &state.Format{Cluster: "c", Copies: 3, PGs: 64, Level: 3}})
+	do(state.Command{Format: &state.Format{Cluster: "c", Copies: 3, PGs: 64, Level: state.OldestLevel}})
 	do(state.Command{InService: &state.InService{Members: all, Leased: all}})
 	for i := range nodes {
 		n := &nodes[i]

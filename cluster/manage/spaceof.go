@@ -63,7 +63,7 @@ func SelectedSpace(m *state.Map, nodes []Node, now time.Time, r SpaceRequest) (S
 	s := SpaceIn(planned, in)
 	s.Pools[0].Default = planned.DefaultPool == m.DefaultPool
 	if m.Pool(planned.DefaultPool) == nil {
-		s.Pools[0].Used, s.Pools[0].Stored = 0, 0 // the model guesses otherwise for nodes of a released program
+		s.Pools[0].Used, s.Pools[0].Stored = 0, 0
 	}
 	return s, nil
 }

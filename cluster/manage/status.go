@@ -55,7 +55,7 @@ type Status struct {
 
 	Transfers []Transfer    `json:"transfers,omitempty"`
 	Shortages []Shortage    `json:"shortages,omitempty"` // copies that wait for space
-	Placement *Placement    `json:"placement,omitempty"` // absent below level 3
+	Placement *Placement    `json:"placement,omitempty"`
 	Security  *Security     `json:"security,omitempty"`
 	Rescue    *RescueStatus `json:"rescue,omitempty"`
 
@@ -351,7 +351,7 @@ type FormatRequest struct {
 // CheckRequest says what to check.
 type CheckRequest struct {
 	Groups []uint32 `json:"groups,omitempty"` // none: all
-	// Root is the root vid of a disk, to check its objects alone; 0: all. Older nodes check all.
+	// Root is the root vid of a disk, to check its objects alone; 0: all.
 	Root uint32 `json:"root,omitempty"`
 }
 

@@ -28,7 +28,7 @@ type Tenant struct {
 
 	Hosts []state.TenantHost `json:"hosts,omitempty" description:"the NVMe hosts to which it may grant its VDIs"`
 
-	Holds    *state.Holdings   `json:"holds,omitempty" description:"the last measurement of its data; absent below level 5, and until the first one"`
+	Holds    *state.Holdings   `json:"holds,omitempty" description:"the last measurement of its data; absent until the first one"`
 	Ceilings map[string]string `json:"ceilings,omitempty" description:"the highest iops, bandwidth and burst of each VDI"`
 	Defaults map[string]string `json:"defaults,omitempty" description:"snapshots, backup, mirror, copies, code and class of new VDIs"`
 	MaySet   []string          `json:"maySet,omitempty" description:"the settings that it may change besides I/O limits"`
@@ -178,7 +178,7 @@ func (m *Manager) tenantMap(ctx context.Context) (*state.Map, error) {
 	if err != nil {
 		return nil, err
 	}
-	return now, Supported(now, &state.Command{SetTenant: &state.SetTenant{}})
+	return now, needFormat(now)
 }
 
 // changeTenant proposes a change, and warns of the limits that the tenant exceeds afterwards.

@@ -10,7 +10,7 @@ import (
 	"github.com/sheepdog-go/sheepdog/internal/units"
 )
 
-// Terms are changes to what an operator sets for a tenant besides its quota. They need level 5.
+// Terms are changes to what an operator sets for a tenant besides its quota.
 type Terms struct {
 	Ceilings map[string]string `json:"ceilings,omitempty" description:"the highest iops, bandwidth and burst of each VDI; an empty value removes one"`
 	Defaults map[string]string `json:"defaults,omitempty" description:"snapshots, backup, mirror, copies, code and class of new VDIs; an empty value removes one"`

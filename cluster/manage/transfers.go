@@ -54,8 +54,8 @@ func DescribeTransfer(m *state.Map, t *state.Transfer) Transfer {
 
 // DefaultCopies is the number of copies that new disks get; 0 before the cluster is formatted.
 func (st *Status) DefaultCopies() (copies int) {
-	for i, p := range st.Pools {
-		if i == 0 || p.Default { // older nodes mark none
+	for _, p := range st.Pools {
+		if p.Default {
 			copies = p.Copies
 		}
 	}

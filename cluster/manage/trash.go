@@ -137,7 +137,7 @@ type PurgeRequest struct {
 func (m *Manager) PurgeTrash(ctx context.Context, r PurgeRequest) (Done, error) {
 	now, err := m.Cluster.Family(ctx, "")
 	if err == nil {
-		err = Supported(now, &state.Command{PurgeTrash: &state.PurgeTrash{}})
+		err = needFormat(now)
 	}
 	if err != nil {
 		return Done{}, err

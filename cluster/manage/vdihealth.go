@@ -23,7 +23,7 @@ func (c *Client) VDIHealth(ctx context.Context, name string) (VDIHealth, error) 
 }
 
 // KnownHealth is [Client.VDIHealth] for a listing, which can do without it. It returns nil if the
-// node does not answer, or runs an older release.
+// node does not answer.
 func (m *Manager) KnownHealth(ctx context.Context, name string) VDIHealth {
 	reports, ok := m.Reports.(interface {
 		VDIHealth(ctx context.Context, name string) (VDIHealth, error)

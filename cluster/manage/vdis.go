@@ -20,7 +20,6 @@ type VDI struct {
 	Size      uint64            `json:"size" description:"bytes"`
 	Used      *uint64           `json:"used,omitempty" description:"bytes of one copy, with the snapshots; only in answers to GET, while all primaries answer"`
 	Copies    int               `json:"copies"`
-	Shared    bool              `json:"shared" description:"deprecated: the same as multiWriter"`
 	Deleted   bool              `json:"deleted,omitempty" description:"only its snapshots are left"`
 	From      string            `json:"from,omitempty" description:"NAME:SNAPSHOT that it is a clone of"`
 	Writers   []string          `json:"writers" description:"the nodes and programs that have it open for writing"`
@@ -87,7 +86,7 @@ func VDIsOf(m *state.Map, usage Usage) []VDI {
 			list = append(list, VDI{Name: v.Name, UID: m.UID(v.Name), ETag: m.ETag(v.Name), From: sourceOf(m, v), Writers: []string{}, Snapshots: []Snapshot{}})
 		}
 		d := &list[len(list)-1]
-		d.Size, d.Shared, d.Settings, d.Deleted = v.Size, v.Shared, v.Settings, m.Outlived(v)
+		d.Size, d.Settings, d.Deleted = v.Size, v.Settings, m.Outlived(v)
 		d.Copies, d.NextCopies, d.Encryption, d.MultiWriter = m.CopiesOf(v), NextCopies(m, v), EncryptionOf(v), v.Shared
 		d.LastBackup, d.Class, d.NextClass = v.LastBackup, m.ClassOf(v), NextClass(m, v)
 		d.Encoding, d.NextEncoding, d.FromCopies = EncodingOf(m.Pool(v.Pool).Code), NextEncoding(m, v), FromCopies(m, v)

@@ -40,7 +40,7 @@ func (s *Monitor) measureTenants(ctx context.Context) {
 		if slices.ContainsFunc(m.Tenants, (*state.Tenant).AwaitsMeasuring) {
 			rest = took
 		}
-		if len(m.Tenants) == 0 || !m.AtLevel(5) || time.Since(ended) < rest {
+		if len(m.Tenants) == 0 || m.Outdated() || time.Since(ended) < rest {
 			continue
 		}
 		if !s.node.Self().Leader {

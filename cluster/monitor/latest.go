@@ -82,13 +82,13 @@ func (s *Monitor) assessRegularly(ctx context.Context) {
 		if ctx.Err() != nil { // the other nodes were not heard
 			return
 		}
-		// From level 4 on the nodes' logs are merged, so only the leader's times may enter them.
+		// The nodes' logs are merged, so only the leader's times may enter them.
 		leads := false
 		if own {
 			self := s.node.Self()
 			leads = self.Leader && self.Lease
 		}
-		if !own || a.Survives == nil || leads || !s.node.Map().AtLevel(4) {
+		if !own || a.Survives == nil || leads {
 			recorder.record(a, own)
 		}
 		a.received = time.Now()

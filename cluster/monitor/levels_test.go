@@ -20,15 +20,13 @@ func TestLevelsOfNodesThatAreDown(t *testing.T) {
 		words string
 	}{
 		{"nobody heard of it", nil, 1, "waits for node c:1 (it does not respond: start it; if it is permanently lost, remove it, which gives up its copies)"},
-		{"another incarnation was heard of", []manage.NodeLevel{{Node: 2, Incarnation: 6, Level: 2}}, 1, "waits for node c:1"},
-		{"it ran the first release", []manage.NodeLevel{{Node: 2, Incarnation: 7, Level: 1}}, 1, "waits for node c:1"},
-		{"it ran the second release", []manage.NodeLevel{{Node: 2, Incarnation: 7, Level: 2}}, 2, "all nodes and clients support level 2"},
-		{"it ran the third release", []manage.NodeLevel{{Node: 2, Incarnation: 7, Level: 3}}, 3, "all nodes and clients support level 3"},
+		{"another incarnation was heard of", []manage.NodeLevel{{Node: 2, Incarnation: 6, Level: state.NewestLevel}}, 1, "waits for node c:1"},
+		{"it ran the last release", []manage.NodeLevel{{Node: 2, Incarnation: 7, Level: state.OldestLevel}}, state.OldestLevel, "waits for node c:1"},
 		{"it ran this release", []manage.NodeLevel{{Node: 2, Incarnation: 7, Level: state.NewestLevel}}, state.NewestLevel, fmt.Sprint("all nodes and clients support level ", state.NewestLevel)},
 	} {
-		l := LevelsOf(state.New(), []manage.Node{{ID: 0, Host: "a", Port: 1, Self: answers(state.NewestLevel)}, {ID: 1, Host: "b", Port: 1, Self: answers(state.NewestLevel, c.heard...)},
+		l := LevelsOf(&state.Map{Raised: state.OldestLevel}, []manage.Node{{ID: 0, Host: "a", Port: 1, Self: answers(state.NewestLevel)}, {ID: 1, Host: "b", Port: 1, Self: answers(state.NewestLevel, c.heard...)},
 			{ID: 2, Host: "c", Port: 1, Incarnation: 7}})
-		if l.Now != 1 || l.Can != c.can || !strings.Contains(l.Words(), c.words) {
+		if l.Now != state.OldestLevel || l.Can != c.can || !strings.Contains(l.Words(), c.words) {
 			t.Errorf("%s: %+v: %s", c.name, l, l.Words())
 		}
 	}

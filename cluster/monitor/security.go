@@ -52,8 +52,8 @@ func (s *Monitor) securityFacts(m *state.Map, others ...trust.Report) health.Sec
 }
 
 func (s *Monitor) describeSecurity(m *state.Map, f health.Security) *manage.Security {
-	open := f.Openness(m, s.node.Cluster() != "")
-	sec := &manage.Security{Step: f.Step.String(), Warning: open.Text, Next: open.Next, Exposed: f.Exposed, Notes: f.Weaknesses(m)}
+	open := f.Openness(s.node.Cluster() != "")
+	sec := &manage.Security{Step: f.Step.String(), Warning: open.Text, Next: open.Next, Exposed: f.Exposed, Notes: f.Weaknesses()}
 	if f.Rotating {
 		sec.Rotation = "prepared"
 	}

@@ -31,7 +31,7 @@ func (s *Monitor) recordSpace(ctx context.Context) {
 			return
 		}
 		m := s.node.Map()
-		if !m.Formatted() || !m.AtLevel(3) || !s.node.Self().Leader {
+		if !m.Served() || !s.node.Self().Leader {
 			continue
 		}
 		if n := len(m.SpaceHistory); n > 0 && time.Since(m.SpaceHistory[n-1].Time).Abs() < recordEvery {

@@ -45,7 +45,7 @@ func (n *Node) balance() {
 		case <-n.life.ctx.Done():
 			return
 		}
-		if m := n.Map(); n.cons.Leading() == 0 || !m.AtLevel(3) || m.ShutDown || !hasChoice(m) {
+		if m := n.Map(); n.cons.Leading() == 0 || !m.Served() || m.ShutDown || !hasChoice(m) {
 			b.before = nil
 		} else if b.due(m) {
 			b.round()
@@ -152,10 +152,8 @@ func (k *control) answerDrives(_ context.Context, _ wire.Header, query []byte) (
 	}
 	r, _ := k.n.disks.report()
 	r.Shortages = k.n.Shortages()
-	if k.n.Map().AtLevel(4) {
-		for _, s := range k.n.erasure.FullHolders() {
-			r.FullHolders = append(r.FullHolders, balance.Shortage(s))
-		}
+	for _, s := range k.n.erasure.FullHolders() {
+		r.FullHolders = append(r.FullHolders, balance.Shortage(s))
 	}
 	for i := range r.Drives {
 		r.Drives[i].Copies = slices.DeleteFunc(r.Drives[i].Copies, func(c balance.Copy) bool { return c.Bytes == 0 })

@@ -83,7 +83,7 @@ func (s *stores) eligible(id state.GroupID) []*disk {
 // description is what the node tells the cluster of these drives.
 func (ds *disks) description(disks []*disk) *state.Disks {
 	c := &state.Disks{By: ds.Self(), Disks: registered(disks)}
-	if !ds.Map().AtLevel(3) {
+	if !ds.Map().Served() { // an unformatted cluster lacks the other fields
 		return c
 	}
 	c.FixedVNodes = ds.fixedVNodes
@@ -100,7 +100,7 @@ func (ds *disks) reportClasses() {
 	sub := ds.cons.Subscribe()
 	defer sub.Cancel()
 	for {
-		if m := ds.Map(); m.AtLevel(3) && m.Intact(ds.Self()) {
+		if m := ds.Map(); m.Served() && m.Intact(ds.Self()) {
 			if ds.tellClasses(m.Node(ds.Self().Node)) == nil || wait.Sleep(ds.life.ctx, movesPeriod) != nil {
 				return
 			}

@@ -219,7 +219,6 @@ func (d *difference) concerns(m *state.Map, w *diskWatcher) bool {
 // watchRequest is what a client has asked for with KindWatch.
 type watchRequest struct {
 	at    uint64       // index of the map that it may continue from; 0: it needs a whole one
-	level int          // of its program
 	scope *state.Scope // nil: it follows the whole cluster
 }
 
@@ -234,5 +233,5 @@ func (r watchRequest) byScope(m *state.Map) (bool, error) {
 
 // outgrown reports whether the client can have a disk's view in place of the whole map.
 func (r watchRequest) outgrown(m *state.Map) bool {
-	return r.scope != nil && m.AtLevel(wire.DiskViewLevel)
+	return r.scope != nil && m.Served()
 }

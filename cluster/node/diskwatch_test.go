@@ -1,7 +1,6 @@
 package node_test
 
 import (
-	"bytes"
 	"errors"
 	"fmt"
 	"io/fs"
@@ -88,32 +87,6 @@ func TestADisksWatcherFindsItsDiskAfterAnAbsence(t *testing.T) {
 				w.Until(20*time.Second, "it has both disks", func() bool { return p.Map().Working("acme.b") != nil && p.Map().Working("acme.a") != nil })
 				if m := p.Map(); m.Hides("acme.b") || !m.Hides("acme.c") || len(m.Snapshots("acme.b")) != 1 {
 					t.Errorf("the view has %d VDIs", len(m.VDIs))
-				}
-			})
-		})
-	}
-}
-
-func TestADisksWatcherTakesTheWholeMapUntilTheLevelIsRaised(t *testing.T) {
-	for name, o := range map[string]world.Options{"open": {}, "tenant": {Secure: true, Tenant: "acme"}} {
-		t.Run(name, func(t *testing.T) {
-			o.Level = wire.DiskViewLevel - 1
-			world.Run(t, o, func(t *testing.T, w *world.World) {
-				w.Create("acme.a", 1<<20)
-				w.Create("acme.other", 1<<20)
-				p := follows(w, "acme.a")
-				w.Propose(&state.Command{RenameVDI: &state.RenameVDI{Name: "acme.a", New: "acme.b"}})
-				d := p.Disk("acme.b")
-				defer d.Close()
-				if p.Map().Working("acme.other") == nil {
-					t.Error("below the level it has only its disk")
-				}
-				if err := w.Raise(wire.DiskViewLevel); err != nil {
-					t.Fatal(err)
-				}
-				w.Until(5*time.Second, "it has only its disk", func() bool { return len(p.Map().VDIs) == 1 && p.Map().Working("acme.b") != nil })
-				if _, err := d.WriteAt(bytes.Repeat([]byte{1}, 4096), 0); err != nil || p.Stats.Renewed.Load() != 0 {
-					t.Errorf("a write after the raise: %v", err)
 				}
 			})
 		})

@@ -54,7 +54,7 @@
 // A node that has lost its first directory is replaced, and keeps its other drives (replace.go).
 //
 // Every disk keeps the node's incarnations, in its store's value "incarnations" (incarnation.go).
-// From level 3 on it also keeps a copy of the cluster map, in the value "map" (savedmap.go).
+// It also keeps a copy of the cluster map, in the value "map" (savedmap.go).
 //
 // # Goroutines
 //

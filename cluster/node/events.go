@@ -24,7 +24,7 @@ func (n *Node) openEvents(d *dir) {
 	}
 	n.events = events.Open(fsys, filepath.Join(n.cfg.Dirs[0], "events"), n.cfg.addr(), n.log)
 	n.events.BeginRun()
-	if d.events = n.events; d.get().Format >= 4 {
+	if d.events = n.events; d.get().Format >= state.OldestLevel {
 		n.events.Persist()
 	}
 }
@@ -35,7 +35,7 @@ func (n *Node) recordCommand() func(before, after *state.Map, encoded []byte) {
 		return nil
 	}
 	return func(before, after *state.Map, encoded []byte) {
-		if !after.AtLevel(4) {
+		if !after.Served() {
 			return
 		}
 		n.events.Persist()

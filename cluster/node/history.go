@@ -31,7 +31,7 @@ type appliedFile struct {
 	Format  int    `json:"format"`
 	Cluster string `json:"cluster"`
 	state.History
-	// Changed is the time of the last command, from level 4 on.
+	// Changed is the time of the last command.
 	Changed time.Time `json:"changed,omitzero"`
 }
 
@@ -64,10 +64,7 @@ func (a *applied) save(m *state.Map) {
 	if !m.Formatted() || m.Index <= a.get().Index {
 		return
 	}
-	f := &appliedFile{Format: rescueFormat, Cluster: m.Cluster, History: m.History()}
-	if m.AtLevel(4) {
-		f.Changed = m.LastChange()
-	}
+	f := &appliedFile{Format: rescueFormat, Cluster: m.Cluster, History: m.History(), Changed: m.LastChange()}
 	if err := metafile.Write(a.dir.fs, a.dir.epochFile(appliedName), f); err != nil {
 		a.log.Debug("save the applied index", "err", err)
 		return

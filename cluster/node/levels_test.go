@@ -14,10 +14,10 @@ import (
 )
 
 func TestNewClusterBeginsAtTheNewestLevelOfAll(t *testing.T) {
-	for _, old := range []bool{false, true} {
-		world.Run(t, world.Options{LevelOne: old}, func(t *testing.T, w *world.World) {
-			if got := w.Map().AtLevel(state.NewestLevel); got == old {
-				t.Errorf("nodes of the first release: %v; level %d", old, w.Map().Level())
+	for _, level := range []int{state.OldestLevel, state.NewestLevel} {
+		world.Run(t, world.Options{Level: level}, func(t *testing.T, w *world.World) {
+			if got := w.Map().Level(); got != level {
+				t.Errorf("nodes of level %d have formatted level %d", level, got)
 			}
 		})
 	}
@@ -32,17 +32,17 @@ func raise(w *world.World, level int) *state.Command {
 	return &state.Command{Raise: r}
 }
 
-// TestProgramsBelowTheLevelAreRefused: while the cluster is at level 1, nodes and clients of the
-// first release come as they always did. From then on they are refused in words.
+// TestProgramsBelowTheLevelAreRefused: nodes and clients of the last release are admitted until the
+// level is raised. From then on they are refused in words.
 func TestProgramsBelowTheLevelAreRefused(t *testing.T) {
-	world.Run(t, world.Options{LevelOne: true}, func(t *testing.T, w *world.World) {
-		// These are sent as the first release does, which says no level.
+	world.Run(t, world.Options{Level: state.OldestLevel}, func(t *testing.T, w *world.World) {
+		const old = state.OldestLevel
 		register := func(uuid string) (r state.Result) {
 			b, err := state.EncodeCommand(&state.Command{ID: uuid, Time: time.Now(), Register: &state.Register{UUID: uuid, Addr: uuid + ":7000", Inc: 7, Boot: "b"}})
 			if err != nil {
 				t.Fatal(err)
 			}
-			ans, m := ask(w, w.Leader(), wire.Header{Kind: wire.KindPropose, Flags: wire.FlagPassedOn}, b)
+			ans, m := ask(w, w.Leader(), wire.Header{Kind: wire.KindPropose, Flags: wire.FlagPassedOn}.WithLevel(old), b)
 			if ans.Status != wire.StatusOK {
 				t.Fatalf("register: %s %s", ans.Status, m)
 			}
@@ -52,23 +52,23 @@ func TestProgramsBelowTheLevelAreRefused(t *testing.T) {
 			return r
 		}
 		join := func(uuid string) (wire.Status, string) {
-			who := wire.Who{UUID: uuid, Addr: uuid + ":7000", Cluster: w.Map().Cluster}
+			who := wire.Who{UUID: uuid, Addr: uuid + ":7000", Cluster: w.Map().Cluster, Level: old}
 			ans, m := ask(w, w.Leader(), wire.Header{Kind: wire.KindJoin}, who.Append(nil))
 			return ans.Status, string(m)
 		}
 		n := w.Machine(1).Node()
 		if r := register("old1"); r.Code != state.OK {
-			t.Errorf("register at level 1: %+v", r)
+			t.Errorf("register before the raise: %+v", r)
 		}
 		if s, m := join("old2"); s != wire.StatusOK {
-			t.Errorf("join at level 1: %s %s", s, m)
+			t.Errorf("join before the raise: %s %s", s, m)
 		}
-		f, _ := frames(w, w.Machine(1), 0)
+		f, _ := frames(w, w.Machine(1), old)
 		w.Pass(time.Second)
-		if f.maps != 1 || len(n.Clients()) != 1 || n.Clients()[0].Level != 1 {
-			t.Errorf("watch at level 1: %d maps, clients %+v", f.maps, n.Clients())
+		if f.maps != 1 || len(n.Clients()) != 1 || n.Clients()[0].Level != old {
+			t.Errorf("watch before the raise: %d maps, clients %+v", f.maps, n.Clients())
 		}
-		up := raise(w, 2)
+		up := raise(w, state.NewestLevel)
 		w.Create("a", 4096)
 		w.Propose(&state.Command{OpenSess: &state.OpenSess{Name: "a", Client: "old", Owner: "sheep-nbd 7 on far", Holder: state.Member{Node: state.NoNode}}})
 		keep := func(level uint64) {
@@ -76,24 +76,24 @@ func TestProgramsBelowTheLevelAreRefused(t *testing.T) {
 				t.Errorf("keep: %s %s", ans.Status, m)
 			}
 		}
-		keep(0)
-		if r, err := w.Try(5*time.Second, up); r.Code != state.Busy || !strings.Contains(r.Error, "client sheep-nbd 7 on far uses VDI a and supports only level 1") {
+		keep(old)
+		if r, err := w.Try(5*time.Second, up); r.Code != state.Busy || !strings.Contains(r.Error, "client sheep-nbd 7 on far uses VDI a and supports only level 11") {
 			t.Errorf("raise over a client: %+v, %v", r, err)
 		}
-		keep(2)
+		keep(state.NewestLevel)
 		up.ID = ""
 		w.Propose(up)
-		const words = "the cluster is at level 2, the program of"
+		const words = "the cluster is at level 12, the program of"
 		if r := register("old3"); r.Code != state.Wrong || !strings.Contains(r.Error, words) {
-			t.Errorf("register at level 2: %+v", r)
+			t.Errorf("register after the raise: %+v", r)
 		}
 		if s, m := join("old4"); s != wire.StatusInvalid || !strings.Contains(m, words) {
-			t.Errorf("join at level 2: %s %s", s, m)
+			t.Errorf("join after the raise: %s %s", s, m)
 		}
-		f, c := frames(w, w.Machine(1), 0)
+		f, c := frames(w, w.Machine(1), old)
 		w.Pass(time.Second)
 		if f.maps != 0 || !strings.Contains(f.refused, words) {
-			t.Errorf("watch at level 2: %d maps, %q", f.maps, f.refused)
+			t.Errorf("watch after the raise: %d maps, %q", f.maps, f.refused)
 		}
 		c.Close(nil)
 		w.Until(10*time.Second, "all serve", func() bool { return w.AllServe() })

@@ -14,8 +14,8 @@ const announcePause = time.Second
 // Name is Config.Name.
 func (n *Node) Name() string { return n.cfg.Name }
 
-// announce runs once per process. When the node is in service, it returns the node's restart
-// ticket, and puts the node's name into the map as soon as the cluster's level allows that.
+// announce runs once per process. When the node is in service, it deletes the restart ticket that
+// an older program may have left, and puts the node's name into the map.
 func (n *Node) announce() {
 	sub := n.cons.Subscribe()
 	defer sub.Cancel()
@@ -23,11 +23,9 @@ func (n *Node) announce() {
 		m, self := n.Map(), n.Self()
 		var cmd state.Command
 		switch {
-		case !m.Formatted() || !m.InService(self):
+		case !m.Served() || !m.InService(self):
 		case !returned && m.Ticket(self.Node) != nil:
-			cmd.DeleteVDI = &state.DeleteVDI{Name: state.TicketName(self.Node)}
-		case !m.AtLevel(3):
-			returned = true // a later ticket is for the next restart
+			cmd.DeleteVDI = &state.DeleteVDI{Name: state.TicketName(self.Node), Purge: true}
 		case n.cfg.Name == "" || m.Node(self.Node).Name == n.cfg.Name:
 			return
 		default:

@@ -127,18 +127,13 @@ func (w *networks) run() {
 	sub := n.cons.Subscribe()
 	defer sub.Cancel()
 	var reroute <-chan time.Time
-	for warned := false; ; {
+	for {
 		settled := w.listen()
 		m, self := n.Map(), n.Self()
 		w.update(m)
-		switch _, addrs := w.bound(); {
-		case !m.Formatted() || !m.Intact(self) || slices.Equal(m.Node(self.Node).PeerAddrs, addrs):
-		case m.AtLevel(4):
+		if _, addrs := w.bound(); m.Served() && m.Intact(self) && !slices.Equal(m.Node(self.Node).PeerAddrs, addrs) {
 			n.proposeOnce(&state.Command{SetPeerAddrs: &state.SetPeerAddrs{By: self, Addrs: addrs}})
 			settled = false
-		case !warned:
-			n.log.Warn("peer addresses are not used below level 4", "next", "upgrade all nodes and clients, then run `sheep cluster upgrade`")
-			warned = true
 		}
 		var retry <-chan time.Time
 		if !settled {

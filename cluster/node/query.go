@@ -11,15 +11,10 @@ import (
 	"github.com/sheepdog-go/sheepdog/cluster/wire"
 )
 
-// queryRoom asks a node for which jobs wait for the room on its drives. Below level 4 it sends no
-// query, and gets the balancer's whole report.
+// queryRoom asks a node for which jobs wait for the room on its drives.
 func (n *Node) queryRoom(ctx context.Context, id state.NodeID, q stall.Query) (room []int64, err error) {
-	m := n.Map()
-	var body []byte
-	if m.AtLevel(4) {
-		body, _ = json.Marshal(q)
-	}
-	to := m.Node(id)
+	body, _ := json.Marshal(q)
+	to := n.Map().Node(id)
 	if to == nil {
 		return nil, fmt.Errorf("node %d is unknown", id)
 	}

@@ -90,8 +90,6 @@ func (r *rescuer) findOldCluster(ctx context.Context) (*rescue.Report, *state.Re
 			"If they are superseded, see `sheep status` on one of them")
 	}
 	switch old := &reports[i]; {
-	case old.Level == 0:
-		return nil, nil, rescue.Refuse(state.Wrong, "node %s runs an older release: install this one there first", old.Addr)
 	case !old.Member:
 		return nil, nil, rescue.Refuse(state.Wrong, "node %s is not a member of the old cluster: it was removed there, or joined only the rescued one. "+
 			"Stop it; %s", r.n.addr, state.AfterRemoval)

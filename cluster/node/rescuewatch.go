@@ -128,9 +128,6 @@ func (r *rescuer) successorOf(by *rescue.Report, record *state.Rescue) *rescue.S
 // the clocks of the two sides may differ.
 func (r *rescuer) servedSince(record *state.Rescue, by *rescue.Report) bool {
 	served, now := r.served.Load(), by.Now
-	if now.IsZero() { // an older release
-		now = time.Now()
-	}
 	return served != nil && (r.n.Leased() || time.Since(*served) < now.Sub(record.Time))
 }
 

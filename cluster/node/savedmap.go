@@ -16,7 +16,7 @@ import (
 	"github.com/sheepdog-go/sheepdog/objstore/vfs"
 )
 
-// From level 3 on, a node saves a copy of the cluster map on each of its drives. Objects know
+// A node saves a copy of the cluster map on each of its drives. Objects know
 // neither the names, the sizes nor the parents of their VDIs, and the raft log is on the first
 // drive only. With the copy, package vdi/offline can read any drive that survives. The node itself
 // takes only peer addresses from it (networks.go), because it may be a moment behind the data.
@@ -75,7 +75,7 @@ func (n *Node) saveMaps() {
 func (s *mapSaver) save() (pause time.Duration) {
 	m, self := s.n.Map(), s.n.Self()
 	// While the node replays its log after a start, its map is older than the copies.
-	if me := m.Node(self.Node); !m.AtLevel(3) || me == nil || me.Inc != self.Inc {
+	if me := m.Node(self.Node); !m.Served() || me == nil || me.Inc != self.Inc {
 		return 0
 	}
 	var err error

@@ -202,8 +202,8 @@ func (v *visitor) sendViews(c *wire.Conn, req watchRequest) error {
 				c.Send(&wire.Header{Kind: wire.KindView}, change, nil, nil)
 				c.Flush()
 				c.Written()
-			} else if err := whole.Send(c, req.level); err != nil {
-				return err
+			} else {
+				whole.Send(c)
 			}
 		}
 		if !v.nextLook(c, sub.C) {

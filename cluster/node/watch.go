@@ -72,7 +72,7 @@ func (k *control) startWatch(c *wire.Conn, f *wire.Frame, b *wire.Batch, watch f
 	if !k.n.life.spawn(func() {
 		defer k.watchers.give(c.Account())
 		defer k.n.levels.watching(c, level)()
-		if err := watch(c, watchRequest{from, level, scope}); err != nil {
+		if err := watch(c, watchRequest{from, scope}); err != nil {
 			reply(c, h, wire.StatusInvalid, []byte(err.Error()), nil)
 		}
 	}) {
@@ -95,12 +95,12 @@ func (k *control) watch(c *wire.Conn, r watchRequest) error {
 
 var (
 	errTwoWatches = errors.New("a connection carries only one watch")
-	errOutgrown   = errors.New("the cluster's level was raised: watch again, for a disk's view")
+	errOutgrown   = errors.New("the cluster was formatted: watch again, for a disk's view")
 )
 
 // watchWhile is watch for as long as the watcher has the right.
 func (k *control) watchWhile(c *wire.Conn, r watchRequest, allowed func() bool) error {
-	at, level := r.at, r.level
+	at := r.at
 	sub := k.n.cons.Subscribe()
 	defer sub.Cancel()
 	first := at == 0
@@ -118,9 +118,7 @@ func (k *control) watchWhile(c *wire.Conn, r watchRequest, allowed func() bool) 
 				c.Close(err)
 				return nil
 			}
-			if err := m.Send(c, level); err != nil {
-				return err
-			}
+			m.Send(c)
 			at, first = m.Index, false
 		} else {
 			for _, cmd := range list {

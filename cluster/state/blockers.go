@@ -1,7 +1,5 @@
 package state
 
-import "strings"
-
 // Blocker says what a command has met that was refused as Busy. Proposers decide by it whether they
 // wait and try again. Results have it from level 6 on.
 type Blocker string
@@ -66,8 +64,7 @@ func (m *Map) refusal(index uint64, err *Error) Result {
 	return r
 }
 
-// Below level 6, only the end of a refusal's text tells its blocker. Programs before release 0.6 go
-// by these words at every level.
+// These end the texts of refusals. Below level 6, Apply has to return them to the byte.
 const (
 	textRound     = " for its mirror"
 	textMinutely  = " by its rule"
@@ -76,31 +73,15 @@ const (
 	textOtherHost = ", and two hosts that write it may corrupt it"
 )
 
-var olderBlockers = map[string]Blocker{textRound: BlockerRound, textMinutely: BlockerRound,
-	textQuiescing: BlockerQuiesce, textMeasuring: BlockerMeasuring, textOtherHost: BlockerOtherHost}
-
-// blocker is Result.Blocker, also for the result of an older node.
-func (r *Result) blocker() Blocker {
-	if r.Code != Busy || r.Blocker != "" {
-		return r.Blocker
-	}
-	for end, blocker := range olderBlockers {
-		if strings.HasSuffix(r.Error, end) {
-			return blocker
-		}
-	}
-	return ""
-}
-
 // MetRound says that the command was refused because a mirror was taking its snapshots, or a rule
 // its minutely ones.
-func (r *Result) MetRound() bool { return r.blocker() == BlockerRound }
+func (r *Result) MetRound() bool { return r.Blocker == BlockerRound }
 
 // MetQuiesce reports whether a command was refused only because its guest is being frozen.
-func (r Result) MetQuiesce() bool { return r.blocker() == BlockerQuiesce }
+func (r Result) MetQuiesce() bool { return r.Blocker == BlockerQuiesce }
 
 // MetMeasuring reports whether a command was refused only until its tenant is measured again.
-func (r Result) MetMeasuring() bool { return r.blocker() == BlockerMeasuring }
+func (r Result) MetMeasuring() bool { return r.Blocker == BlockerMeasuring }
 
 // MetOtherHost says that GrantHost was refused for want of Also.
-func (r *Result) MetOtherHost() bool { return r.blocker() == BlockerOtherHost }
+func (r *Result) MetOtherHost() bool { return r.Blocker == BlockerOtherHost }

@@ -78,7 +78,7 @@ func (r *Result) Err() error {
 	if r.Code == OK {
 		return nil
 	}
-	return &Error{Code: r.Code, Text: r.Error, Blocker: r.blocker()}
+	return &Error{Code: r.Code, Text: r.Error, Blocker: r.Blocker}
 }
 
 func refuse(c Code, format string, args ...any) *Error {

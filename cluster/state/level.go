@@ -39,6 +39,10 @@ func (m *Map) AtLevel(level int) bool { return m.Level() >= level }
 // Outdated reports that the level has to be raised before this program can serve or use the cluster.
 func (m *Map) Outdated() bool { return m.Formatted() && m.Level() < OldestLevel }
 
+// Served reports that the cluster is formatted and not Outdated. A map that a node replays from
+// raft's log may be neither for a moment.
+func (m *Map) Served() bool { return m.Level() >= OldestLevel }
+
 // CheckProgram refuses a program that cannot do the cluster's level. Its level is what it said of
 // itself: 0, from one that says nothing, is level 1.
 func (m *Map) CheckProgram(of string, level int) error {

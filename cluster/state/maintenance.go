@@ -123,9 +123,8 @@ func (m *Map) outsideMaintenance(members []Member) []Member {
 	return members
 }
 
-// Below level 3 the map cannot record maintenance, yet the upgrade to level 3 has to take turns.
-// A node then queues by creating an empty VDI, its ticket. Raft orders the creations, and the
-// oldest ticket has the turn. The node deletes its ticket when it has restarted.
+// Below level 3, older programs queued a node for its restart by creating an empty VDI, its ticket.
+// A stored cluster may still have one, which the node deletes.
 
 // TicketName is the name of a node's ticket.
 func TicketName(id NodeID) string { return fmt.Sprintf(".sheepdog-restart-turn.%d", id) }

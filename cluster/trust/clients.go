@@ -61,7 +61,7 @@ func Trusts(t *state.Trust, cert *x509.Certificate) []string {
 	return nil
 }
 
-// RecordIssued adds a directory of certificates to those that a rotation lists. It needs level 3.
+// RecordIssued adds a directory of certificates to those that a rotation lists.
 func (m *Member) RecordIssued(ctx context.Context, c state.Issued) error {
 	return m.propose(ctx, state.TrustChange{Issued: &c})
 }

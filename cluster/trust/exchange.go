@@ -39,8 +39,6 @@ const (
 	opJoin, opFetch, opStatus, opLocal, opRotations = "join", "fetch", "status", "local", "rotations"
 
 	opPreview = "preview"
-	// unknownRequest begins the answer to an op that a release does not have.
-	unknownRequest = "unknown request"
 
 	exchangeTimeout = 8 * time.Second // a join waits for raft
 	askTimeout      = 2 * time.Second // the others wait for nothing
@@ -185,7 +183,7 @@ func (m *Member) answer(x *exchange, q *request) (answer, error) {
 	case opLocal:
 		return m.answerLocal(x)
 	}
-	return answer{}, fmt.Errorf(unknownRequest+" %.20q", q.Op)
+	return answer{}, fmt.Errorf("unknown request %.20q", q.Op)
 }
 
 // share gives a listed node all that nodes have in common, and proves s.

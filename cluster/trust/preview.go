@@ -4,10 +4,8 @@ import (
 	"cmp"
 	"context"
 	"crypto/hmac"
-	"errors"
 	"net"
 	"net/netip"
-	"strings"
 	"time"
 
 	"github.com/sheepdog-go/sheepdog/cluster/state"
@@ -42,8 +40,7 @@ type PreviewNode struct {
 const previewDatagrams = 3
 
 // Preview tries the token, and changes nothing in the cluster. The error wraps state.ErrWrong if
-// the cluster refuses the token. It is errors.ErrUnsupported if the node runs release 0.6 or
-// earlier.
+// the cluster refuses the token.
 func (t Token) Preview(ctx context.Context, network wire.Network, n Newcomer) (*Preview, error) {
 	key, err := pki.NewKey()
 	if err != nil {
@@ -57,8 +54,6 @@ func (t Token) Preview(ctx context.Context, network wire.Network, n Newcomer) (*
 	switch {
 	case a.Final:
 		return nil, refuse(state.Wrong, "%v", err)
-	case strings.HasPrefix(a.Error, unknownRequest):
-		return nil, errors.ErrUnsupported
 	case err != nil:
 		return nil, err
 	case a.Preview == nil || !hmac.Equal(a.Proof, x.proof(t.secret, answerer)):

@@ -62,7 +62,7 @@ func (r *rig) found(addr string) *testNode {
 	r.m, r.leader = state.New(), "a"
 	a := (&testNode{r: r, name: "a"}).start(addr)
 	r.agree(&state.Command{Register: &state.Register{UUID: "a", Addr: a.cfg.Addr, Inc: 1, VNodes: 1}})
-	r.agree(&state.Command{Format: &state.Format{Cluster: "c", Copies: 3, PGs: 1, Level: 2, Secure: must(a.Found(nil))}})
+	r.agree(&state.Command{Format: &state.Format{Cluster: "c", Copies: 3, PGs: 1, Level: state.OldestLevel, Secure: must(a.Found(nil))}})
 	must(0, a.Member.Save())
 	return a
 }

@@ -14,15 +14,6 @@ import (
 	"github.com/sheepdog-go/sheepdog/internal/pki"
 )
 
-// rotating is simulated at level 3.
-func rotating(t *testing.T, f func(t *testing.T, r *rig, a *testNode)) {
-	simulated(t, func(t *testing.T, r *rig, a *testNode) {
-		m := a.Map()
-		r.agree(&state.Command{Raise: &state.Raise{Level: 3, Members: []state.Member{m.Current(m.Nodes[0].ID)}}})
-		f(t, r, a)
-	})
-}
-
 func (n *testNode) rotate(prepare bool) {
 	must(0, n.Rotate(n.r.t.Context(), nil, prepare))
 }
@@ -43,7 +34,7 @@ func (r *rig) client(hash string) *Dialer {
 }
 
 func TestAfterARotationARemovedNodeImpersonatesNobody(t *testing.T) {
-	rotating(t, func(t *testing.T, r *rig, a *testNode) {
+	simulated(t, func(t *testing.T, r *rig, a *testNode) {
 		gone := r.join("gone", a)
 		settle()
 		old, kept := Fingerprint(a.Authority().PublicKey), gone.held.Load()
@@ -94,7 +85,7 @@ func TestAfterARotationARemovedNodeImpersonatesNobody(t *testing.T) {
 }
 
 func TestOnlyAnEndorsementLeadsToTheNextAuthority(t *testing.T) {
-	rotating(t, func(t *testing.T, r *rig, a *testNode) {
+	simulated(t, func(t *testing.T, r *rig, a *testNode) {
 		first := a.held.Load().authority
 		hash := Fingerprint(first.Cert.PublicKey)
 		a.rotate(false)
@@ -124,7 +115,7 @@ func TestOnlyAnEndorsementLeadsToTheNextAuthority(t *testing.T) {
 }
 
 func TestANodeRemovedDuringARotationNeverHasTheNewKey(t *testing.T) {
-	rotating(t, func(t *testing.T, r *rig, a *testNode) {
+	simulated(t, func(t *testing.T, r *rig, a *testNode) {
 		b := r.join("b", a)
 		a.rotate(true)
 		settle()
@@ -140,7 +131,7 @@ func TestANodeRemovedDuringARotationNeverHasTheNewKey(t *testing.T) {
 }
 
 func TestARotationContinuesOnAnotherNode(t *testing.T) {
-	rotating(t, func(t *testing.T, r *rig, a *testNode) {
+	simulated(t, func(t *testing.T, r *rig, a *testNode) {
 		b := r.join("b", a)
 		a.rotate(true)
 		settle()
@@ -155,7 +146,7 @@ func TestARotationContinuesOnAnotherNode(t *testing.T) {
 
 func TestANodeWithoutTheNewKeyKeepsServingAndCanRotateAgain(t *testing.T) {
 	for _, prepare := range []bool{true, false} {
-		rotating(t, func(t *testing.T, r *rig, a *testNode) {
+		simulated(t, func(t *testing.T, r *rig, a *testNode) {
 			b := r.join("b", a)
 			settle()
 			old := Fingerprint(a.Authority().PublicKey)
@@ -175,7 +166,7 @@ func TestANodeWithoutTheNewKeyKeepsServingAndCanRotateAgain(t *testing.T) {
 }
 
 func TestANodeThatMissedRotationsCatchesUp(t *testing.T) {
-	rotating(t, func(t *testing.T, r *rig, a *testNode) {
+	simulated(t, func(t *testing.T, r *rig, a *testNode) {
 		b := r.join("b", a)
 		settle()
 		b.goAway()
@@ -196,7 +187,7 @@ func TestANodeThatMissedRotationsCatchesUp(t *testing.T) {
 
 func TestAFormerKeyIsKeptUntilTheMapShowsTheSwitch(t *testing.T) {
 	for _, rescue := range []bool{true, false} {
-		rotating(t, func(t *testing.T, r *rig, a *testNode) {
+		simulated(t, func(t *testing.T, r *rig, a *testNode) {
 			b := r.join("b", a)
 			settle()
 			logged, old := *b.Map(), b.held.Load().AuthorityKey
@@ -229,7 +220,7 @@ func TestAFormerKeyIsKeptUntilTheMapShowsTheSwitch(t *testing.T) {
 }
 
 func TestAbandonedAndForgottenAuthoritiesAreRetired(t *testing.T) {
-	rotating(t, func(t *testing.T, r *rig, a *testNode) {
+	simulated(t, func(t *testing.T, r *rig, a *testNode) {
 		before, adopted := a.Trust(), must(newAuthorityPair())
 		cert := must(adopted.open()).Cert
 		b := r.join("b", a)
@@ -250,7 +241,7 @@ func TestAbandonedAndForgottenAuthoritiesAreRetired(t *testing.T) {
 }
 
 func TestCertificatesInMemoryOutliveARotation(t *testing.T) {
-	rotating(t, func(t *testing.T, r *rig, a *testNode) {
+	simulated(t, func(t *testing.T, r *rig, a *testNode) {
 		key := must(pki.NewKey())
 		with := func(der []byte) *Dialer {
 			return NewDialer(DialerConfig{Authority: a.Authority(), Net: r.net("x"), Certificate: &tls.Certificate{Certificate: [][]byte{der}, PrivateKey: key}})
@@ -265,7 +256,7 @@ func TestCertificatesInMemoryOutliveARotation(t *testing.T) {
 }
 
 func TestANewAuthorityIsValidWheneverTheOldOneWas(t *testing.T) {
-	rotating(t, func(t *testing.T, r *rig, a *testNode) {
+	simulated(t, func(t *testing.T, r *rig, a *testNode) {
 		old := a.Authority()
 		time.Sleep(25 * time.Hour) // or this node's clock is ahead
 		if a.rotate(false); a.held.Load().cert.Leaf.NotBefore.After(old.NotBefore) {

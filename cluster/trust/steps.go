@@ -76,7 +76,7 @@ func (m *Member) Step(ctx context.Context, to state.Security, pair *AuthorityPai
 // loopbackUndecided says that the step RequireTLS is possible, and has to close the NBD ports on
 // loopback: no administrator has opened or closed them.
 func (m *Member) loopbackUndecided() bool {
-	return m.Mode() >= state.PreferTLS && m.Trust().Loopback == "" && m.cfg.Node.Map().AtLevel(3)
+	return m.Mode() >= state.PreferTLS && m.Trust().Loopback == ""
 }
 
 // awaitReady returns nil once no node and no client would be cut off by a step.

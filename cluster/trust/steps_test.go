@@ -18,7 +18,7 @@ func (r *rig) openCluster(addr func(name string) string, names ...string) (nodes
 		nodes = append(nodes, (&testNode{r: r, name: name}).start(addr(name)))
 		r.agree(&state.Command{Register: &state.Register{UUID: name, Addr: nodes[i].cfg.Addr, Inc: 1, VNodes: max(1-i, 0)}})
 	}
-	r.agree(&state.Command{Format: &state.Format{Cluster: "c", Copies: 1, PGs: 1, Level: 2}})
+	r.agree(&state.Command{Format: &state.Format{Cluster: "c", Copies: 1, PGs: 1, Level: state.OldestLevel}})
 	return nodes
 }
 

@@ -193,8 +193,8 @@ func (m *Member) fetch(ctx context.Context, addr string) error {
 			return errOtherSide
 		}
 		return errRemovedByRescue
-	// An older list is that of the nodes which a rescue has given up. Older programs send no index.
-	case a.Final && unlisted == nil && (a.Index == 0 || a.Index >= t.Index):
+	// An older list is that of the nodes which a rescue has given up.
+	case a.Final && unlisted == nil && a.Index >= t.Index:
 		return ErrRemoved
 	case err != nil:
 		return err

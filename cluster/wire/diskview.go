@@ -25,10 +25,6 @@ const (
 	FlagAwait = 4
 )
 
-// DiskViewLevel is the level from which on nodes answer a scope. All nodes can do that by then, so
-// a client that has only a disk's view is never sent commands.
-const DiskViewLevel = 6
-
 const (
 	scopeBytesMax = 256 << 10
 	// scopeDisksMax is how many identities a request has, the newest ones. Each rollback adds one.

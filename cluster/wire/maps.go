@@ -2,7 +2,6 @@ package wire
 
 import (
 	"errors"
-	"fmt"
 	"io"
 
 	"github.com/sheepdog-go/sheepdog/cluster/state"
@@ -12,13 +11,7 @@ import (
 // that it lives, and neither side needs memory for all of it:
 //
 //	KindMap more │ part │ … │ KindMap │ last part │
-//
-// The first release knows maps of one frame alone. Whoever says a level of 2 or more in KindWatch
-// takes parts.
 const mapPartBytes = 1 << 20
-
-// wholeMapMax is the largest map that fits one frame; tests have smaller frames.
-var wholeMapMax = MetaBytesMax
 
 // EncodedMap is a map as it is sent. Any number of goroutines may send it.
 type EncodedMap struct {
@@ -54,21 +47,8 @@ func (e *partWriter) Write(b []byte) (int, error) {
 	return len(b), nil
 }
 
-// Send sends the map to a program that can do a level, and returns when the connection has taken
-// it, or has ended. An error says that the map is too large for that program.
-func (e *EncodedMap) Send(c *Conn, level int) error {
-	if level < 2 {
-		if e.size > wholeMapMax {
-			return fmt.Errorf("the cluster map has %d MiB, but this release accepts at most %d: install a newer one", e.size>>20, wholeMapMax>>20)
-		}
-		whole := make([]byte, 0, e.size)
-		for _, p := range e.parts {
-			whole = append(whole, p...)
-		}
-		c.Send(&Header{Kind: KindMap}, whole, nil, nil)
-		c.Flush()
-		return nil
-	}
+// Send sends the map, and returns when the connection has taken it, or has ended.
+func (e *EncodedMap) Send(c *Conn) {
 	for i, p := range e.parts {
 		h := Header{Kind: KindMap}
 		if i < len(e.parts)-1 {
@@ -77,10 +57,9 @@ func (e *EncodedMap) Send(c *Conn, level int) error {
 		c.Send(&h, p, nil, nil)
 		c.Flush()
 		if !c.Written() {
-			return nil
+			return
 		}
 	}
-	return nil
 }
 
 // MapReader puts maps together from the KindMap frames of one connection. Close it with the

@@ -66,44 +66,16 @@ func TestMapsOfEverySizeArrive(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		for level := range 3 {
-			from, to := mapPipe(t)
-			for range 2 { // one after the other
-				if err := e.Send(from, level); err != nil {
-					t.Fatal(err)
-				}
-				if got, err := state.EncodeMap(<-to.got); err != nil || !bytes.Equal(got, want) {
-					t.Fatalf("%d bytes, level %d: another map arrived (%v)", len(want), level, err)
-				}
-			}
-			frames := 1
-			if level >= 2 {
-				frames = (len(want) + mapPartBytes - 1) / mapPartBytes
-			}
-			if to.frames != 2*frames {
-				t.Errorf("%d bytes, level %d: %d frames for two maps", len(want), level, to.frames)
+		from, to := mapPipe(t)
+		for range 2 { // one after the other
+			e.Send(from)
+			if got, err := state.EncodeMap(<-to.got); err != nil || !bytes.Equal(got, want) {
+				t.Fatalf("%d bytes: another map arrived (%v)", len(want), err)
 			}
 		}
-	}
-}
-
-// TestMapsBeyondAFrame: whoever takes parts gets them, the first release is refused in words.
-func TestMapsBeyondAFrame(t *testing.T) {
-	wholeMapMax = 1 << 20
-	defer func() { wholeMapMax = MetaBytesMax }()
-	e, err := EncodeMap(largeMap(2 << 20))
-	if err != nil {
-		t.Fatal(err)
-	}
-	from, to := mapPipe(t)
-	if err := e.Send(from, 1); err == nil || !strings.Contains(err.Error(), "newer") {
-		t.Errorf("the first release: %v", err)
-	}
-	if err := e.Send(from, 2); err != nil {
-		t.Error(err)
-	}
-	if m := <-to.got; m.Index != 7 {
-		t.Errorf("map %d", m.Index)
+		if frames := (len(want) + mapPartBytes - 1) / mapPartBytes; to.frames != 2*frames {
+			t.Errorf("%d bytes: %d frames for two maps", len(want), to.frames)
+		}
 	}
 }
 
@@ -121,9 +93,7 @@ func TestMapsThatBreakOff(t *testing.T) {
 	if err := <-to.err; err == nil || len(to.got) > 0 {
 		t.Errorf("it ended well: %v", err)
 	}
-	if err := e.Send(from, 2); err != nil {
-		t.Errorf("sent to nobody: %v", err)
-	}
+	e.Send(from) // it returns, although nobody reads
 	from, to = mapPipe(t)
 	for range 3 {
 		from.Send(&Header{Kind: KindMap, Flags: FlagMore}, []byte("\x01{\"index\":1,nonsense"), nil, nil)

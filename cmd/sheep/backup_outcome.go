@@ -92,7 +92,7 @@ func outcomeOf(ctx context.Context, args, selected []string, rows []backupRow, e
 // reportOutcome makes a failed run a finding of its cluster, and ends that after a good one. The
 // findings are for operators, so a tenant's run reports nothing.
 func (s *shell) reportOutcome(ctx context.Context, m *state.Map, propose proposer, end *state.BackupEnded) {
-	if end == nil || !m.AtLevel(4) || m.ViewerTenant() != "" || !end.Changes(m) {
+	if end == nil || m.ViewerTenant() != "" || !end.Changes(m) {
 		return
 	}
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), outcomeTimeout)

@@ -104,7 +104,7 @@ func (s *shell) securityNotes(sec *admin.Security) {
 	}
 }
 
-// securityWords is "" for an open cluster on loopback, and for a node of the first release.
+// securityWords is "" for an open cluster on loopback.
 func securityWords(sec *admin.Security) string {
 	switch {
 	case requiresTLS(sec):

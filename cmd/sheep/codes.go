@@ -80,13 +80,10 @@ func (s *shell) checkLayout(c *cli.Context, r redundancy) error {
 	}
 	return s.manage(c, "", func(ctx context.Context, m *manage.Client) error {
 		now, err := m.Cluster.Family(ctx, "")
-		if err == nil {
-			err = now.CheckNew(r.copies, r.coding, c.String("class"))
-		}
 		if err != nil {
 			return err
 		}
-		return manage.Supported(now, &state.Command{CreateVDI: &state.CreateVDI{Code: r.coding}})
+		return now.CheckNew(r.copies, r.coding, c.String("class"))
 	})
 }
 

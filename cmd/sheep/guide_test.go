@@ -36,10 +36,9 @@ func FuzzCompletion(f *testing.F) {
 	ended, cancel := context.WithCancel(f.Context())
 	cancel() // so that no node is contacted
 	f.Fuzz(func(t *testing.T, text string) {
-		for _, line := range []string{"sheep --complete " + text, "sheep " + text + " --generate-bash-completion"} {
-			if !cmdline.Complete(ended, io.Discard, s.app("sheep"), strings.Split(line, " ")) {
-				t.Errorf("%q would be run", line)
-			}
+		line := "sheep --complete " + text
+		if !cmdline.Complete(ended, io.Discard, s.app("sheep"), strings.Split(line, " ")) {
+			t.Errorf("%q would be run", line)
 		}
 	})
 }

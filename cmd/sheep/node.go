@@ -37,7 +37,7 @@ func hostPort(n *admin.Node) string { return fmt.Sprintf("%s:%d", n.Host, n.Port
 // of its own. Only `node list` shows both, because node3 may well have the number 1.
 var nodeColumn = output.Column{Title: "Node"}
 
-// nameColumn is empty for nodes of older releases.
+// nameColumn is empty for nodes that have not told their names.
 var nameColumn = output.Column{Title: "Name", Optional: true}
 
 func zoneOf(n *admin.Node) string { return cmp.Or(n.Zone, "-") }

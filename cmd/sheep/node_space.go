@@ -12,13 +12,12 @@ import (
 type space struct {
 	size, used, avail uint64 // of the file systems
 	data              uint64 // the part of used that is data of VDIs
-	dataKnown         bool   // nodes of the first release do not tell
 	primaries, inSync int
 }
 
 // spaceOf sums nodes. A file system counts once, also if several nodes of one machine use it.
 func spaceOf(nodes ...admin.Node) space {
-	sum, seen := space{dataKnown: true}, map[string]bool{}
+	sum, seen := space{}, map[string]bool{}
 	for _, n := range nodes {
 		sum.primaries, sum.inSync = sum.primaries+n.Primaries, sum.inSync+n.InSync
 		if n.Self == nil {
@@ -27,17 +26,11 @@ func spaceOf(nodes ...admin.Node) space {
 		for _, d := range n.Self.Disks {
 			if d.Data != nil {
 				sum.data += *d.Data
-			} else if d.Size > 0 {
-				sum.dataKnown = false
 			}
-			parts := uint64(max(d.Sharing, 1))
-			if d.FileSystem != "" {
-				if seen[d.FileSystem] {
-					continue
-				}
-				seen[d.FileSystem], parts = true, 1
+			if !seen[d.FileSystem] {
+				seen[d.FileSystem] = d.FileSystem != ""
+				sum.size, sum.used, sum.avail = sum.size+d.Size, sum.used+d.Used, sum.avail+d.Avail
 			}
-			sum.size, sum.used, sum.avail = sum.size+d.Size/parts, sum.used+d.Used/parts, sum.avail+d.Avail/parts
 		}
 	}
 	return sum
@@ -48,8 +41,8 @@ func (s *shell) spaceTable(nodes []admin.Node) error {
 	t := output.NewTable(nodeColumn, output.Right("Size", 7), output.Right("Used", 7), output.Right("Sheepdog", 8), output.Right("Avail", 7), output.Right("Use%", 4),
 		output.Right("Primary", 7), output.Right("In sync", 7), output.Column{Title: "State"})
 	row := func(name string, x space, state string) {
-		human := func(bytes uint64, known bool) string {
-			if !known || x.size == 0 {
+		human := func(bytes uint64) string {
+			if x.size == 0 {
 				return "-"
 			}
 			return units.Human(bytes)
@@ -58,7 +51,7 @@ func (s *shell) spaceTable(nodes []admin.Node) error {
 		if x.size > 0 {
 			use = percent(x.used, x.size)
 		}
-		t.Row(name, human(x.size, true), human(x.used, true), human(x.data, x.dataKnown), human(x.avail, true), use,
+		t.Row(name, human(x.size), human(x.used), human(x.data), human(x.avail), use,
 			fmt.Sprint(x.primaries), fmt.Sprint(x.inSync), state)
 	}
 	for _, n := range nodes {

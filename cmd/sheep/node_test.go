@@ -28,11 +28,7 @@ func TestFileSystemsCountOnce(t *testing.T) {
 	node := func(disks ...admin.Disk) admin.Node { return admin.Node{Self: &admin.Self{Disks: disks}} }
 	a := admin.Disk{Size: 100, Used: 40, Data: new(uint64(5)), FileSystem: "a", Sharing: 2}
 	b := admin.Disk{Size: 10, Used: 4, Data: new(uint64(1)), FileSystem: "b"}
-	if got, want := spaceOf(node(a, a), node(a, a, b)), (space{size: 110, used: 44, data: 21, dataKnown: true}); got != want {
+	if got, want := spaceOf(node(a, a), node(a, a, b)), (space{size: 110, used: 44, data: 21}); got != want {
 		t.Errorf("got %+v, want %+v", got, want)
-	}
-	old := admin.Disk{Size: 100, Sharing: 2}
-	if got, want := spaceOf(node(old, old)), (space{size: 100}); got != want {
-		t.Errorf("an older node: got %+v, want %+v", got, want)
 	}
 }

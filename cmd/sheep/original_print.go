@@ -225,10 +225,10 @@ func (s *shell) originalVDIs(c *cli.Context) error {
 		}
 		for _, r := range rows {
 			if st == output.Raw {
-				s.record(r.Kind, r.Name, r.ID, r.Size, r.Used, r.Shared, r.Created, strings.TrimLeft(r.Vid, "0"), cmp.Or(r.Code, strconv.Itoa(r.Copies)), r.Tag, blockSizeShift)
+				s.record(r.Kind, r.Name, r.ID, r.Size, r.Used, r.SharedBytes, r.Created, strings.TrimLeft(r.Vid, "0"), cmp.Or(r.Code, strconv.Itoa(r.Copies)), r.Tag, blockSizeShift)
 				continue
 			}
-			s.printf("%s %-8s %5d %7s %7s %7s %s  %7s %6s %13s %3s\n", kindCell(r.Kind), r.Name, r.ID, originalSize(r.Size), originalSize(r.Used), originalSize(r.Shared),
+			s.printf("%s %-8s %5d %7s %7s %7s %s  %7s %6s %13s %3s\n", kindCell(r.Kind), r.Name, r.ID, originalSize(r.Size), originalSize(r.Used), originalSize(r.SharedBytes),
 				units.Minute(r.Created), strings.TrimLeft(r.Vid, "0"), cmp.Or(r.Code, strconv.Itoa(r.Copies)), r.Tag, strconv.Itoa(blockSizeShift))
 		}
 		return nil

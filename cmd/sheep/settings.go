@@ -110,7 +110,7 @@ func clusterSettings(m *state.Map, withUnits bool) map[string]string {
 		"scrub-floor":    speed(s.ScrubFloor, d.ScrubFloor),
 		"collect-speed":  speed(s.CollectSpeed, d.CollectSpeed),
 	}
-	if pool := m.Pool(m.DefaultPool); m.AtLevel(3) && pool != nil {
+	if pool := m.Pool(m.DefaultPool); pool != nil {
 		values["min-copies"] = strconv.Itoa(pool.MinCopies)
 		values["trash-time"] = duration(s.TrashTime)
 		values["placement"] = cmp.Or(s.Placement, state.ByVNodes)

@@ -211,16 +211,17 @@ func (s *shell) listTrash(c *cli.Context, name, pattern, tag string) error {
 	}
 	return s.askFor(c, listTimeout, func(ctx context.Context, a *manage.Client) error {
 		m, err := a.Family(ctx, "")
-		items := []manage.TrashItem{}
-		if err == nil && m.AtLevel(3) {
-			items, err = a.Trash(ctx, name)
-		}
-		switch {
-		case err != nil:
+		if err != nil {
 			return err
-		case !m.AtLevel(3):
-			fmt.Fprintf(s.err, "The trash needs level 3, and the cluster is at %d: `sheep cluster upgrade` raises it.\n", m.Level())
-		case !m.Trashes(""):
+		}
+		if !m.Formatted() {
+			return state.ErrUnformatted
+		}
+		items, err := a.Trash(ctx, name)
+		if err != nil {
+			return err
+		}
+		if !m.Trashes("") {
 			fmt.Fprintln(s.err, "The trash is off: `sheep cluster set trash-time default` turns it on.")
 		}
 		return s.printTrash(style(c), slices.DeleteFunc(items, unwanted))

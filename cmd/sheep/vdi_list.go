@@ -26,8 +26,7 @@ type vdiRow struct {
 	Name    string    `json:"name"`
 	ID      uint32    `json:"id"` // of a snapshot; 0: working
 	Size    uint64    `json:"size"`
-	Used    uint64    `json:"used"`   // what it holds itself
-	Shared  uint64    `json:"shared"` // deprecated: in the HTTP API this name is a boolean
+	Used    uint64    `json:"used"` // what it holds itself
 	Created time.Time `json:"created"`
 	Vid     string    `json:"vid"`
 	Copies  int       `json:"copies"`
@@ -191,8 +190,8 @@ func vdiRows(m *state.Map, usage manage.Usage, footprints manage.Footprints, hea
 		row.Class, row.NextClass, row.FromCopies = m.ClassOf(v), manage.NextClass(m, v), manage.FromCopies(m, v)
 		row.Copies, row.NextCopies, row.Encryption, row.Attributes = m.CopiesOf(v), manage.NextCopies(m, v), manage.EncryptionOf(v), manage.AttributesOf(v)
 		// blocks that it has overwritten are not told apart
-		row.Shared = min(beneath(v), v.Size-min(v.Size, row.Used))
-		row.SharedBytes, row.Superseded = row.Shared, superseded(m.MirrorOf(v))
+		row.SharedBytes = min(beneath(v), v.Size-min(v.Size, row.Used))
+		row.Superseded = superseded(m.MirrorOf(v))
 		rows = append(rows, row)
 	}
 	return rows
@@ -257,7 +256,7 @@ func (s *shell) printVDIs(st output.Style, rows []vdiRow) error {
 	encoded := slices.ContainsFunc(rows, func(r vdiRow) bool { return r.Encoding != manage.Encoding{} || r.NextEncoding != nil })
 	for _, r := range rows {
 		if st == output.Raw { // there may be a million rows, so the table keeps no records
-			output.Fields(s.out, r.Kind, r.Name, r.ID, r.Size, r.Used, r.Shared, r.Created, r.Vid, r.Copies, r.Tag)
+			output.Fields(s.out, r.Kind, r.Name, r.ID, r.Size, r.Used, r.SharedBytes, r.Created, r.Vid, r.Copies, r.Tag)
 			continue
 		}
 		var stored, toEncode, disk, key string
@@ -270,7 +269,7 @@ func (s *shell) printVDIs(st output.Style, rows []vdiRow) error {
 		if r.Encryption != nil {
 			key = "key " + r.Encryption.Key
 		}
-		t.Row(kindCell(r.Kind), r.Name, fmt.Sprint(r.ID), units.Human(r.Size), units.Human(r.Used), units.Human(r.Shared), stored, toEncode,
+		t.Row(kindCell(r.Kind), r.Name, fmt.Sprint(r.ID), units.Human(r.Size), units.Human(r.Used), units.Human(r.SharedBytes), stored, toEncode,
 			units.Minute(r.Created), r.Vid, r.layout(), r.Tag, disk, r.Handover, key, quiescedWord(r.Quiesced), r.Health)
 	}
 	return t.Print(s.out, st, nil)

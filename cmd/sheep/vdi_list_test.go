@@ -71,7 +71,7 @@ func TestListShowsBothLayouts(t *testing.T) {
 		all = append(all, state.Member{Node: state.NodeID(i), Inc: 1})
 	}
 	do(state.Command{InService: &state.InService{Members: all, Leased: all}})
-	do(state.Command{Format: &state.Format{Cluster: "c", Copies: 3, PGs: 1, Level: 3}})
+	do(state.Command{Format: &state.Format{Cluster: "c", Copies: 3, PGs: 1, Level: state.OldestLevel}})
 	for _, name := range []string{"coded", "plain"} {
 		do(state.Command{CreateVDI: &state.CreateVDI{Name: name, Size: 1 << 30}})
 	}

@@ -48,11 +48,7 @@ const eventsMax = 100_000
 // read the log, it returns false.
 func (s *shell) mayHaveBeenVDI(c *cli.Context, name string) bool {
 	log, err := request(s, c, "", func(m *manage.Client, ctx context.Context) (manage.EventLog, error) {
-		log, err := m.Events(ctx, events.Filter{Subject: name, Limit: eventsMax})
-		if err != nil && !errors.Is(err, fs.ErrPermission) { // an older node cannot select by name
-			return m.Events(ctx, events.Filter{Limit: eventsMax})
-		}
-		return log, err
+		return m.Events(ctx, events.Filter{Subject: name, Limit: eventsMax})
 	})
 	if err != nil {
 		return !errors.Is(err, fs.ErrPermission)

@@ -31,8 +31,8 @@ var elsewhere = map[health.Code]string{
 	health.DataDisputed: "tests/damage TestR40CopyRefusesAResyncThatLacksItsWrites",
 	// It lasts for a moment only.
 	health.Rescuing: rare,
-	// All its nodes run this release.
-	health.NodeOld: rare,
+	// Its programs cannot write a cluster that is too old for them.
+	health.LevelTooOld: "cluster/node TestOutdatedClusterWaitsForTheUpgrade",
 	// Its cluster is open, so it has no tenants, keys or secrets.
 	health.SecurityWeak:   rare,
 	health.QuotaNear:      "tests/world TestATenantNearItsQuotaIsAFinding",

@@ -97,8 +97,7 @@ func (c *Cluster) SetClients(i int, list ...admin.ClientLevel) {
 	c.clients[i] = list
 }
 
-// level is what node i's program can do; 0 from one of the first release, which does not say.
-// Called with mu held.
+// level is what node i's program can do. Called with mu held.
 func (c *Cluster) level(i int) int {
 	if level, ok := c.levels[i]; ok {
 		return level
@@ -158,7 +157,7 @@ func (c *Cluster) freeze(r state.Result) {
 		}
 		if p.ID == c.m.VDI(r.Vid).Pool {
 			f.Terms = terms
-		} else if c.m.AtLevel(2) {
+		} else {
 			f.Others = append(f.Others, state.PoolTerms{Pool: p.ID, Terms: terms})
 		}
 	}

@@ -49,12 +49,8 @@ func (e *examiner) status() string {
 	e.relay(health.OnStatus)
 	e.sharedNames()
 	for i, x := range e.Exams {
-		switch n := &e.Nodes[i]; {
-		case x.Fault == "":
-		case n.Self != nil && n.Self.Level < 3:
-			e.found(note, "upgrade it", "%s was not examined, because it runs an older release", n.Title())
-		default:
-			e.found(warning, "start it, or check the network and its MTU", "%s was not examined: %s", n.Title(), x.Fault)
+		if x.Fault != "" {
+			e.found(warning, "start it, or check the network and its MTU", "%s was not examined: %s", e.Nodes[i].Title(), x.Fault)
 		}
 	}
 	return e.Status.Text
@@ -165,9 +161,6 @@ func (e *examiner) restarts() string {
 func (e *examiner) backups() string {
 	e.relay(health.OnBackups)
 	e.openBackups()
-	if !e.Map.AtLevel(3) {
-		return "the cluster records backups from level 3 on"
-	}
 	// The status spares new VDIs and clusters without backups. An examination does not.
 	for _, f := range health.MissingBackups(e.Map, e.Time.Add(time.Hour)) {
 		f.Severity, f.VDIs, f.VDICount = health.Warning, f.VDIs[:min(len(f.VDIs), namesMax)], len(f.VDIs)

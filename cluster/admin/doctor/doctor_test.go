@@ -27,7 +27,7 @@ func TestEveryCheckIsDocumented(t *testing.T) {
 
 func TestBackupsThatAreLateOrExempt(t *testing.T) {
 	now, m := time.Now(), state.New()
-	m.Raised, m.VDIs = 3, []*state.VDI{
+	m.Raised, m.VDIs = state.OldestLevel, []*state.VDI{
 		{Name: "late", LastBackup: now.Add(-27 * time.Hour)},
 		{Name: "recent", LastBackup: now.Add(-25 * time.Hour)},
 		{Name: "exempt", Settings: map[string]string{state.BackupSetting: "false"}},

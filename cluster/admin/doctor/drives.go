@@ -18,8 +18,6 @@ import (
 const ProbeBusy = "an earlier test write has not finished"
 
 const (
-	// doctorLevel is the level of the first release that can be examined.
-	doctorLevel = 3
 	// skipLinks in DoctorRequest.Skip leaves out the network probes. Release 0.11 ignores it.
 	skipLinks = "links"
 
@@ -36,7 +34,7 @@ var harmless = []error{syscall.ENOSPC, syscall.EDQUOT, syscall.EMFILE, syscall.E
 // their DriveFault. Until it writes, a node does not notice that a drive has died.
 func (d *Doctor) TestDrives(ctx context.Context, nodes []manage.Node) {
 	monitor.Each(nodes, func(_ int, n *manage.Node) {
-		if n.Self == nil || n.Self.Level < doctorLevel {
+		if n.Self == nil {
 			return
 		}
 		for began := time.Now(); ; {

@@ -24,8 +24,6 @@ func (e *examiner) networks() string {
 	switch {
 	case len(with) == 0:
 		return "one network for clients and replication"
-	case e.Map.Formatted() && !e.Map.AtLevel(4):
-		e.found(warning, "upgrade all nodes and clients, then run `sheep cluster upgrade`", "peer addresses are not used below level 4")
 	case len(without) > 0:
 		e.found(warning, "restart each with --peer-listen", "replication with %s uses the clients' network, for lack of a peer address", list(without))
 	}

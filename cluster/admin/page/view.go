@@ -45,7 +45,6 @@ type card struct {
 	Addr      string
 	Drives    []drive
 	Acts      bool   // the viewer may drain it
-	Maintains bool   // the cluster has maintenance
 	Advises   bool   // the map is current, so the advice that follows from it holds
 	Word      string // its state
 	Tone      tone
@@ -80,7 +79,7 @@ func newView(o *admin.Overview, wanted listing, viewer admin.Viewer) *view {
 		v.Forms = newForms(o.Map)
 		for _, s := range all {
 			for i := range s.Findings {
-				s.Findings[i].Acts = o.Map.AtLevel(5) && o.Status.Survives != nil && s.Tone != busy
+				s.Findings[i].Acts = o.Status.Survives != nil && s.Tone != busy
 			}
 		}
 	}
@@ -91,7 +90,7 @@ func newView(o *admin.Overview, wanted listing, viewer admin.Viewer) *view {
 	}
 	for _, n := range o.Nodes {
 		c := newCard(o, n)
-		c.Acts, c.Maintains, c.Advises = v.Forms != nil, o.Map.AtLevel(3), v.Current()
+		c.Acts, c.Advises = v.Forms != nil, v.Current()
 		v.Cards = append(v.Cards, c)
 		if n.UUID == o.Self {
 			v.Here = n.Title()
@@ -117,13 +116,9 @@ func rawSpace(nodes []admin.Node) (size, free uint64) {
 			continue
 		}
 		for _, d := range n.Self.Disks {
-			parts := uint64(1)
-			if d.FileSystem == "" { // an older release says only how many drives share it
-				parts = uint64(max(d.Sharing, 1))
-			} else if seen[d.FileSystem] {
-				continue
+			if !seen[d.FileSystem] {
+				seen[d.FileSystem], size, free = d.FileSystem != "", size+d.Size, free+d.Avail
 			}
-			seen[d.FileSystem], size, free = true, size+d.Size/parts, free+d.Avail/parts
 		}
 	}
 	return size, free

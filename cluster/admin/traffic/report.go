@@ -23,7 +23,7 @@ type Report struct {
 	VDI    string `json:"vdi"`
 	Disk   uint64 `json:"disk"`   // state.VDI.Disk; it finds a VDI that was renamed
 	Counts Counts `json:"counts"` // read, write, flush, discard
-	// LimitMicros is how long they have waited for the VDI's limits. It is sent from level 5 on.
+	// LimitMicros is how long they have waited for the VDI's limits.
 	LimitMicros uint64 `json:"limitMicros,omitempty"`
 }
 
@@ -55,9 +55,7 @@ func Send(ctx context.Context, c *Counter, limited Waits, v *state.VDI, agreed f
 			continue
 		}
 		waited := limited()
-		if agreed().AtLevel(5) {
-			r.LimitMicros = uint64(waitedSince(reported, waited).Microseconds())
-		}
+		r.LimitMicros = uint64(waitedSince(reported, waited).Microseconds())
 		if reported = waited; !r.post(client, up[turn%uint64(len(up))].Addr) {
 			turn++
 		}

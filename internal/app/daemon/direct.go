@@ -149,7 +149,7 @@ func (x *linkedExport) propose(ctx context.Context, cmd *state.Command) (state.R
 			return state.Result{Code: state.Denied, Error: why.Error()}, nil
 		}
 		if cmd.CloseSess != nil {
-			cmd.CloseSess.Silent = x.client.Map().AtLevel(2)
+			cmd.CloseSess.Silent = true
 		}
 	}
 	return x.g.node.Propose(ctx, cmd)

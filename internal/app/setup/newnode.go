@@ -75,8 +75,6 @@ func tryToJoin(ctx context.Context, token *trust.Token, self trust.PreviewNode, 
 	}
 	cluster, err := token.Preview(ctx, wire.TCP{}, newcomer)
 	switch {
-	case errors.Is(err, errors.ErrUnsupported):
-		return []string{"the token's node runs an older release, so the token, the ports and the name could not be checked"}, nil
 	case errors.Is(err, state.ErrWrong):
 		return nil, finalError{err}
 	case err != nil:

@@ -26,7 +26,6 @@ def walk(*command):
     """Returns how many commands it found."""
     text = output(*command, "--help")
     assert "--help" in complete(*command, "--"), command
-    assert "--help" in output(*command, "--", "--generate-bash-completion"), command
     if "\nCOMMANDS:" in text:
         return sum(walk(*command, word) for word in complete(*command, ""))
     for count in range(4):

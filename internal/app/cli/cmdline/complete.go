@@ -21,8 +21,6 @@ var CompletionScripts embed.FS
 
 const (
 	request = "--complete"
-	// oldRequest ends the lines of the first release's scripts. They expect bare words.
-	oldRequest = "--generate-bash-completion"
 	// patience bounds how long a silent cluster holds up the shell.
 	patience = 3 * time.Second
 )
@@ -58,31 +56,19 @@ var Nothing = OneOf()
 
 // Complete says whether line (program name first) asks for completions, and prints them if so.
 func Complete(ctx context.Context, w io.Writer, app *cli.App, line []string) bool {
-	last := len(line) - 1
-	if last < 1 || line[1] != request && line[last] != oldRequest {
+	if len(line) < 2 || line[1] != request {
 		return false
 	}
-	old, typed := line[1] != request, line[2:]
-	if old {
-		typed = line[1:last]
-	}
-	begun := ""
-	if n := len(typed) - 1; n >= 0 && (!old || strings.HasPrefix(typed[n], "-")) {
+	typed, begun := line[2:], ""
+	if n := len(typed) - 1; n >= 0 {
 		typed, begun = typed[:n], typed[n]
 	}
 	ctx, cancel := context.WithTimeout(ctx, patience)
 	defer cancel()
 	kind, words := next(ctx, app, typed, begun)
-	if !old {
-		fmt.Fprintln(w, kind)
-	}
+	fmt.Fprintln(w, kind)
 	for _, word := range words {
-		switch {
-		case !old:
-			plain.Fprintf(w, "%s\t%s\n", word.Text, Join(word.About))
-		case !strings.ContainsAny(word.Text, "$`<>"): // the old script for bash expands its words
-			fmt.Fprintln(w, word.Text)
-		}
+		plain.Fprintf(w, "%s\t%s\n", word.Text, Join(word.About))
 	}
 	return true
 }
