@@ -72,7 +72,8 @@ func RestoreWarnings(now *state.Map, vdis []*state.VDI, sizes []uint64) (warning
 			}
 		}
 		f := t.StoredFigure()
-		if most > 0 && f.Limit != nil && f.Used+most > *f.Limit && now.Settings.TrashTime > 0 {
+		mayExceed := most > 0 && f.Limit != nil && f.Used+most > *f.Limit
+		if mayExceed && now.Settings.TrashTime > 0 {
 			warnings = append(warnings, fmt.Sprintf("tenant %s stores %s with a limit of %s, and its trash is purged within seconds if the restored blocks exceed that: "+
 				"to be sure of the present state, take a snapshot first", t.Name, f.Amount(f.Used), f.Amount(*f.Limit)))
 		}
