@@ -77,7 +77,7 @@ nvme_up() { # nvme_up GUEST [OPTION-OF-THE-GRANT]
 nvme_do() { from_now "$1"; type_in "$1" "$2"; wait_until 60 printed "$1" '^ok'; }
 nvme_down() { nvme_do "$1" disconnect && guest_down "$1" && wait_until 60 on 2 nvme revoke "$(granted "$1")" "$(nqn "$1")"; }
 
-# guest_up GUEST [QEMU-OPTION...] does not wait for it.
+# guest_up GUEST [QEMU-OPTION...] does not wait for it. It uses a server that is still running.
 guest_up() {
   local g=$1 way options socket=$W/$1.sock
   way=$(way_of "$g")
@@ -92,7 +92,7 @@ guest_up() {
         -drive "if=none,id=d,driver=nbd,server.type=unix,server.path=$socket,export=$(vdi_of "$g"),reconnect-delay=$reconnect_delay") ;;
   esac
   [ ! -e "initrd.$way" ] || options+=(-kernel "$RIG/vmlinuz" -initrd "initrd.$way" -append 'console=ttyS0 quiet no_timer_check')
-  [ "$way" = kernel ] || server_start "$g" || return
+  [ "$way" = kernel ] || [ -n "${server[$g]:-}" ] || server_start "$g" || return
   stdbuf -oL qemu-system-x86_64 -accel tcg -nodefaults -display none -serial stdio -monitor "pipe:$W/$g.monitor" "${options[@]}" "${@:2}" \
     <>"$W/$g.keys" >>"$W/$g.out" 2>&1 &
   track $!; process[$g]=$spawned
