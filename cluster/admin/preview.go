@@ -72,12 +72,12 @@ func (s *Server) previewRoutes() []route {
 // previewed is the route of an operation whose manager cannot change the cluster. describe returns
 // the preview's text.
 func previewed[In any](s *Server, pattern string, describe func(*manage.Manager, context.Context, In) (string, error)) route {
-	return operation(s, pattern, "", access.Operator, "", func(live *manage.Manager, ctx context.Context, in In) (p preview, err error) {
-		now, err := live.Cluster.Map(ctx)
+	return operation(s, pattern, "", access.Operator, "", func(m *manage.Manager, ctx context.Context, in In) (p preview, err error) {
+		now, err := m.Cluster.Map(ctx)
 		if err != nil {
 			return p, err
 		}
-		m := &manage.Manager{Cluster: &mapCopy{now}, Reports: live.Reports}
+		m.Cluster, m.Data = &mapCopy{now}, nil // the manager is this request's own, and has its If-Match
 		m.Observer.Warn = func(n manage.Notice) { p.Warnings = append(p.Warnings, n.Text) }
 		p.Text, err = describe(m, ctx, in)
 		return p, err

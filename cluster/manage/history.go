@@ -19,6 +19,8 @@ type History struct {
 	Name    string        `json:"name"`
 	Steps   []HistoryStep `json:"steps" description:"oldest first"`
 	Changed *uint64       `json:"changed,omitempty" description:"bytes written, trimmed or zeroed since the last snapshot or rollback; only while all primaries answer"`
+
+	UIDs map[string]string `json:"uids,omitempty" description:"of this VDI and of those that the steps name, for If-Match; absent below level 12"`
 }
 
 // HistoryStep is one snapshot of a History.
@@ -56,6 +58,14 @@ func (m *Manager) GetHistory(ctx context.Context, r VDIRequest) (History, error)
 	h := History{Name: r.Name, Steps: []HistoryStep{}, Changed: changed(now.Working(r.Name))}
 	for _, s := range now.Snapshots(r.Name) {
 		h.Steps = append(h.Steps, HistoryStep{SnapshotOf(s), changed(s), append([]string{r.Name}, moments[rewind.MomentOf(s)]...), left[s.Vid]})
+	}
+	h.UIDs = map[string]string{}
+	for _, step := range h.Steps {
+		for _, name := range step.VDIs {
+			if uid := now.UID(name); uid != "" {
+				h.UIDs[name] = uid
+			}
+		}
 	}
 	return h, nil
 }

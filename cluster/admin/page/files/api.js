@@ -96,6 +96,7 @@ async function watch(request) {
  * @typedef {object} Options
  * @property {object} [body]
  * @property {boolean} [force]
+ * @property {string[]} [uids] of the VDIs that the user saw; they are empty below level 12
  * @property {string} [token]
  * @property {boolean} [harmless] the request changes nothing, although it is no GET
  * @property {(text: string) => void} [warn] gets the warnings of a route that can stream its answer
@@ -110,13 +111,14 @@ async function watch(request) {
  */
 export async function call(...request) {
   const [method, path, options = {}] = request;
-  const { body, force, token = session(), harmless = method === "GET", warn } = options;
+  const { body, force, uids = [], token = session(), harmless = method === "GET", warn } = options;
   const url = new URL("v1/" + path, base);
   if (force) url.searchParams.set("force", "1");
   if (warn) url.searchParams.set("progress", "1");
   const abort = new AbortController();
   watch(abort);
   const headers = authorization(token);
+  if (uids.some(Boolean)) headers["If-Match"] = uids.map((uid) => `"${uid}"`).join(", ");
   const answer = await fetch(url.href, { method, headers, body: JSON.stringify(body), signal: abort.signal }).catch(() => null);
   const lines = await answer?.text().then((text) => text.trim().split("\n").map((line) => JSON.parse(line))).catch(() => null);
   abort.abort();

@@ -27,14 +27,14 @@ const changeOf = (bytes) => (bytes === undefined ? "an unknown amount" : bytes ?
 const describe = (step) =>
   `${timeOf(step)}: ${changeOf(step.changed)}${step.quiesced ? ", quiesced" : ""}${step.left ? ", rolled back since" : ""}`;
 
-/** @type {(name: string, step: Step) => void} */
-function rollBack(name, step) {
+/** @type {(name: string, step: Step, uids: Map<string, string>) => void} */
+function rollBack(name, step, uids) {
   const others = step.tag ? step.vdis.slice(1) : []; // their snapshots have other numbers
   const together = input({ type: "checkbox", checked: others.length > 0 });
   const fields = others.length ? [field(`Also roll back ${others.join(", ")}`, together)] : [];
   const vdis = () => (together.checked ? step.vdis : [name]);
   askWithPreview({ title: `Roll ${name} back`, fields, confirm: name, submit: "Roll back" },
-    () => ["POST", "rollback", { body: { vdis: vdis(), snapshot: together.checked ? step.tag : String(step.id) } }],
+    () => ["POST", "rollback", { body: { vdis: vdis(), snapshot: together.checked ? step.tag : String(step.id) }, uids: vdis().map((vdi) => uids.get(vdi) ?? "") }],
     () => `Rolled ${vdis().join(", ")} back to ${timeOf(step)}.`);
 }
 
@@ -62,10 +62,12 @@ function bars(steps, choose) {
 
 /** @type {Record<string, import("./vdis.js").Action>} */
 export const historyActions = {
-  async history({ name, acts, locked }) {
-    /** @type {{steps: Step[], changed?: number}} */
-    const { steps, changed } = await call("GET", route`vdis/${name}/history`);
+  async history({ name, uid, acts, locked }) {
+    /** @type {{steps: Step[], changed?: number, uids?: Record<string, string>}} */
+    const { steps, changed, uids: byName = {} } = await call("GET", route`vdis/${name}/history`);
     if (steps.length === 0) throw new Error(`${name} has no snapshots any more.`);
+    const uids = new Map(Object.entries(byName));
+    if (uid && uids.get(name) !== uid) throw new Error(`Another VDI has the name ${name} now.`);
     let chosen = steps[steps.length - 1];
     const detail = element("p");
     detail.setAttribute("role", "status");
@@ -78,8 +80,8 @@ export const historyActions = {
     const button = (label, action, disabled = false) => element("button", { disabled, onclick: () => (dialog.close(), action?.()) }, label);
     const buttons = element("div", { className: "buttons" }, button("Close"));
     if (acts) {
-      buttons.append(button("Clone", () => vdiActions.clone({ name, snapshot: String(chosen.id), label: `${name} of ${timeOf(chosen)}` })),
-        button("Roll back", () => rollBack(name, chosen), locked !== ""));
+      buttons.append(button("Clone", () => vdiActions.clone({ name, uid, snapshot: String(chosen.id), label: `${name} of ${timeOf(chosen)}` })),
+        button("Roll back", () => rollBack(name, chosen, uids), locked !== ""));
     }
     choose(chosen);
     const chart = bars(steps, choose);

@@ -161,7 +161,8 @@ const acting = new Set();
 document.addEventListener("click", async ({ target }) => {
   const button = target instanceof Element && target.closest("[data-action]");
   if (!(button instanceof HTMLElement)) return;
-  const data = /** @type {Record<string, string>} */ ({ ...button.parentElement?.dataset, ...button.dataset });
+  const uid = button.closest("[data-uid]")?.getAttribute("data-uid") ?? "";
+  const data = /** @type {Record<string, string>} */ ({ uid, ...button.parentElement?.dataset, ...button.dataset });
   const key = JSON.stringify(data);
   if (acting.has(key)) return;
   const subject = data.name ?? data.code;

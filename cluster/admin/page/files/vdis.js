@@ -1,5 +1,5 @@
 // The actions on VDIs, snapshots and the trash. Each gets the data attributes of its button and of
-// the button's parent.
+// the button's parent, and the uid of its VDI: another one may have that name when it is submitted.
 
 import { call, Refusal, route } from "./api.js";
 import { ask, askWithPreview, byId, element, field, input } from "./dialog.js";
@@ -27,10 +27,10 @@ export function formatSize(bytes) {
 const sizeHint = "Such as 512M, 20G or 1.5T. Space is used only as it is written.";
 const nameHint = "Without spaces, / and :";
 
-/** @type {(name: string, size: number) => void} */
-function shrink(name, size) {
+/** @type {(name: string, uid: string, size: number) => void} */
+function shrink(name, uid, size) {
   /** @type {import("./api.js").Options} */
-  const options = { body: { size } };
+  const options = { body: { size }, uids: [uid] };
   ask({
     title: `Shrink ${name}`,
     async preview() {
@@ -81,7 +81,7 @@ export const vdiActions = {
     });
   },
 
-  resize({ name, size: now }) {
+  resize({ name, uid, size: now }) {
     const size = input({ required: true });
     ask({
       title: `Resize ${name}`,
@@ -91,16 +91,16 @@ export const vdiActions = {
       async run() {
         const bytes = parseSize(size.value);
         if (bytes < Number(now)) {
-          setTimeout(() => shrink(name, bytes)); // after this dialog has closed
+          setTimeout(() => shrink(name, uid, bytes)); // after this dialog has closed
           return "";
         }
-        const vdi = await call("POST", route`vdis/${name}/resize`, { body: { size: bytes } });
+        const vdi = await call("POST", route`vdis/${name}/resize`, { body: { size: bytes }, uids: [uid] });
         return `${name} now has ${formatSize(vdi.size)}.`;
       },
     });
   },
 
-  snapshot({ name }) {
+  snapshot({ name, uid }) {
     const tag = input();
     ask({
       title: `Take a snapshot of ${name}`,
@@ -108,13 +108,13 @@ export const vdiActions = {
       fields: [field("Tag", tag, "Optional. Without a tag, the snapshot is known by its number.")],
       submit: "Take snapshot",
       async run() {
-        const snapshot = await call("POST", route`vdis/${name}/snapshots`, { body: { tag: tag.value.trim() } });
+        const snapshot = await call("POST", route`vdis/${name}/snapshots`, { body: { tag: tag.value.trim() }, uids: [uid] });
         return `Took the snapshot ${snapshot.export}.`;
       },
     });
   },
 
-  settings({ name, settings }) {
+  settings({ name, uid, settings }) {
     /** @type {Record<string, string>} */
     const before = JSON.parse(settings) ?? {};
     /** @type {{key: string, help: string}[]} */
@@ -130,21 +130,21 @@ export const vdiActions = {
         // Only what was edited, so that another person's changes stay.
         const edited = rows.map((row) => [row.key, row.control.value.trim()]).filter(([key, value]) => value !== (before[key] ?? ""));
         if (edited.length === 0) return "";
-        await call("POST", route`vdis/${name}/settings`, { body: { settings: Object.fromEntries(edited) }, force });
+        await call("POST", route`vdis/${name}/settings`, { body: { settings: Object.fromEntries(edited) }, uids: [uid], force });
         return `Saved the settings of ${name}.`;
       },
     });
   },
 
-  delete({ name, snapshots }) {
+  delete({ name, uid, snapshots }) {
     const all = input({ type: "checkbox" });
     const fields = snapshots === "0" ? [] : [field("Also delete its snapshots", all)];
     askWithPreview({ title: `Delete ${name}`, fields, confirm: name, submit: "Delete" },
-      () => ["DELETE", route`vdis/${name}` + (all.checked ? "?withSnapshots=1" : "")],
+      () => ["DELETE", route`vdis/${name}` + (all.checked ? "?withSnapshots=1" : ""), { uids: [uid] }],
       () => `Deleted ${name}.`);
   },
 
-  clone({ name, snapshot, label }) {
+  clone({ name, uid, snapshot, label }) {
     const to = input({ required: true });
     ask({
       title: `Clone ${label}`,
@@ -152,21 +152,21 @@ export const vdiActions = {
       fields: [field("Name of the clone", to, nameHint)],
       submit: "Clone",
       async run(_, warn) {
-        const clone = await call("POST", "vdis", { body: { name: to.value.trim(), from: `${name}:${snapshot}` }, warn });
+        const clone = await call("POST", "vdis", { body: { name: to.value.trim(), from: `${name}:${snapshot}` }, uids: [uid], warn });
         return `Created ${clone.name} from ${label}.`;
       },
     });
   },
 
-  rollBack({ name, snapshot, label }) {
+  rollBack({ name, uid, snapshot, label }) {
     askWithPreview({ title: `Roll ${name} back to ${label}`, confirm: name, submit: "Roll back" },
-      () => ["POST", route`vdis/${name}/snapshots/${snapshot}/rollback`],
+      () => ["POST", route`vdis/${name}/snapshots/${snapshot}/rollback`, { uids: [uid] }],
       () => `Rolled ${name} back to ${label}.`);
   },
 
-  deleteSnapshot({ name, snapshot, label }) {
+  deleteSnapshot({ name, uid, snapshot, label }) {
     askWithPreview({ title: `Delete the snapshot ${label}`, confirm: name, submit: "Delete snapshot" },
-      () => ["DELETE", route`vdis/${name}/snapshots/${snapshot}`],
+      () => ["DELETE", route`vdis/${name}/snapshots/${snapshot}`, { uids: [uid] }],
       () => `Deleted ${label}.`);
   },
 

@@ -12,7 +12,7 @@ browse(url, async (open) => {
   const page = await open(screens.desktop);
   const shows = (selector, hasText) => page.locator(selector, { hasText }).first().waitFor();
   const lacks = (selector) => page.locator(selector).waitFor({ state: "detached" });
-  const focus = () => page.evaluate(() => document.activeElement.closest("[id]")?.id);
+  const focus = () => page.evaluate(() => document.activeElement.closest("li[id], input")?.id);
 
   console.log("clones stand beneath their source, and the traffic of both kinds of client shows");
   await shows("#vdi-debian-12 #vdi-web1 summary", /clone of debian-12:base[^]*Read [\d.]+ [KM]B\/s/);

@@ -140,11 +140,57 @@ async function focus(page) {
   await page.keyboard.press("Enter");
   await page.locator("[data-action=acknowledge]:focus").waitFor();
   sheep("cluster", "set", "min-copies", "default");
-  await Promise.all(Array.from({ length: 50 }, (_, i) => api("POST", "vdis", { name: `vm${i}`, size: 512 })));
+  for (let i = 0; i < 50; i++) await api("POST", "vdis", { name: `vm${i}`, size: 512 });
   await shows(page, "#found", "1 to 50 of 54");
   await page.getByRole("link", { name: "Next" }).press("Enter");
   await shows(page, "#found", "51 to 54");
   await focusIn(page, "#pages a[href]");
+}
+
+/** @type {(page: any) => Promise<void>} */
+async function namesakes(page) {
+  console.log("no dialog acts on a VDI that has got the name since");
+  const make = async (name) => {
+    await api("POST", "vdis", { name, size: 2 ** 30 });
+    await api("POST", "snapshots", { vdis: [name], tag: "s" });
+  };
+  const resize = async (size) => (await press(page, "x", "Resize"), page.getByLabel("New size").fill(size));
+  const fromHistory = (label) => async () => {
+    await page.locator("#vdi-x > details").evaluate((e) => e.setAttribute("open", ""));
+    await page.locator("#vdi-x").getByRole("button", { name: "Show the changes" }).click();
+    await submit(page, {}, label);
+  };
+  const cases = [
+    [() => press(page, "x", "Take snapshot"), {}, "Take snapshot"],
+    [() => resize("2G"), {}, "Resize"],
+    [async () => (await resize("1M"), submit(page, {}, "Resize")), confirmed("x"), "Shrink"],
+    [() => press(page, "x", "Settings"), { iops: "500" }, "Save"],
+    [() => press(page, "x", "Delete"), confirmed("x"), "Delete"],
+    [() => press(page, "x:s", "Clone"), { "Name of the clone": "y" }, "Clone"],
+    [() => press(page, "x:s", "Roll back"), confirmed("x"), "Roll back"],
+    [() => press(page, "x:s", "Delete"), confirmed("x"), "Delete snapshot"],
+    [fromHistory("Clone"), { "Name of the clone": "y" }, "Clone"],
+    [fromHistory("Roll back"), confirmed("x"), "Roll back"],
+  ];
+  await page.goto(url + "?q=x");
+  await make("x");
+  for (const [openDialog, fields, label] of cases) {
+    await page.locator(`[data-uid="${(await api("GET", "vdis/x")).uid}"]`, { hasText: "x:s" }).waitFor();
+    await openDialog();
+    const dialog = page.locator("dialog[open]");
+    for (const [field, value] of Object.entries(fields)) await dialog.getByLabel(field, { exact: true }).fill(value);
+    await dialog.locator("button.primary:enabled").waitFor();
+    await api("DELETE", "vdis/x?withSnapshots=1");
+    await make("x");
+    const { etag } = await api("GET", "vdis/x");
+    await submit(page, {}, label);
+    await shows(page, "dialog .bad", /another VDI/i);
+    if (label === "Delete") await look(page, "namesake");
+    await submit(page, {}, "Cancel");
+    const now = await api("GET", "vdis/x");
+    assert.deepEqual([now.etag, now.snapshots.length], [etag, 1], label);
+  }
+  assert.equal((await fetch(url + "v1/vdis/y")).status, 404);
 }
 
 browse(url, async (open) => {
@@ -160,5 +206,6 @@ browse(url, async (open) => {
   await figures(page);
   await search(page);
   await focus(page);
+  await namesakes(page);
   assert.deepEqual(page.complaints.filter((text) => !/status of 4(0[049]|12)/.test(text)), []);
 });
