@@ -23,7 +23,8 @@ func (p *Plan) checkMember(ctx context.Context) error {
 	for _, dir := range absentDrives(p.found.node, p.Drives) {
 		p.Notes = append(p.Notes, lacksDrive(dir))
 	}
-	if !p.Formats() && !p.request.CopiesSet || !p.found.node.Formatted || !answers(ctx, p.Address) {
+	concernsNode := p.Formats() || p.request.CopiesSet || p.writeOptions
+	if !concernsNode || !p.found.node.Formatted || !answers(ctx, p.Address) {
 		return nil // only a running node knows more
 	}
 	ctx, cancel := context.WithTimeout(ctx, stepTimeout)
@@ -33,6 +34,8 @@ func (p *Plan) checkMember(ctx context.Context) error {
 	switch m, err := node.Map(ctx); {
 	case err == nil:
 		return p.request.checkCopies(m)
+	case errors.Is(err, state.ErrOutdated): // the node runs an older program
+		return fmt.Errorf("the node would not serve after its restart: %w", err)
 	case p.Formats():
 		return fmt.Errorf("a drive cannot be added while the node is not in service: %w", err)
 	}
