@@ -143,7 +143,8 @@ func (v *View) findStalled(layer *state.VDI, names []string, waits bool) bool {
 
 // orImage ends the remedy of a restore with the way to continue it without its backup.
 func (v *View) orImage(layer *state.VDI, name string) string {
-	if layer.Fill.Backup == "" || layer.Name != name || v.Map.Working(name) == nil || v.Map.ViewerTenant() != "" {
+	restores := layer.Fill.Backup != "" && layer.Name == name && v.Map.Working(name) != nil
+	if !restores || v.Map.ViewerTenant() != "" {
 		return ""
 	}
 	return fmt.Sprintf("; an image with the backup's data also completes it: `sheep vdi import --now --same-data IMAGE %s`", Quote(name))

@@ -77,6 +77,9 @@ func (c *Client) RescueUndo(ctx context.Context) (rescue.Undo, error) {
 	return u, err
 }
 
+// hasQuorum reports that a node serves, or only waits for Upgrade.
+func (s *Self) hasQuorum() bool { return s.Lease || s.Outdated }
+
 // awaitPause is the time between two questions of AwaitRescue.
 const awaitPause = 200 * time.Millisecond
 
@@ -85,7 +88,7 @@ const awaitPause = 200 * time.Millisecond
 func (c *Client) AwaitRescue(ctx context.Context, from string) error {
 	for {
 		n, err := c.Node(ctx)
-		if err == nil && n.Self != nil && (n.Self.Lease || n.Self.Outdated) {
+		if err == nil && n.Self != nil && n.Self.hasQuorum() {
 			if n.Self.Rescue == nil || n.Self.Rescue.History == from {
 				return Refuse(state.ErrStale, "", "the cluster has a quorum again, so the rescue was cancelled")
 			}
@@ -114,7 +117,7 @@ func (c *Client) SettledRescuePreview(ctx context.Context) (p rescue.Preview, re
 		case silent:
 		case nodeErr != nil || n.Self == nil:
 			return p, false, err
-		case n.Self.Lease, n.Self.Outdated:
+		case n.Self.hasQuorum():
 			if r := n.Self.Rescue; (waited || interrupted) && r != nil && time.Since(r.Last) < recently {
 				return p, true, nil
 			}

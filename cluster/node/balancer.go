@@ -45,7 +45,9 @@ func (n *Node) balance() {
 		case <-n.life.ctx.Done():
 			return
 		}
-		if m := n.Map(); n.cons.Leading() == 0 || !m.Served() || m.ShutDown || !hasChoice(m) {
+		m := n.Map()
+		running := m.Served() && !m.ShutDown
+		if n.cons.Leading() == 0 || !running || !hasChoice(m) {
 			b.before = nil
 		} else if b.due(m) {
 			b.round()

@@ -24,7 +24,8 @@ func (n *Node) openEvents(d *dir) {
 	}
 	n.events = events.Open(fsys, filepath.Join(n.cfg.Dirs[0], "events"), n.cfg.addr(), n.log)
 	n.events.BeginRun()
-	if d.events = n.events; d.get().Format >= state.OldestLevel {
+	d.events = n.events
+	if d.get().Format >= state.OldestLevel {
 		n.events.Persist()
 	}
 }
