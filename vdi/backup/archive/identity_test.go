@@ -254,6 +254,7 @@ func TestRestoreKeepsSettings(t *testing.T) {
 // TestSnapshotOfDeletedVDI: it goes with the next run, and a user's snapshot stays.
 func TestSnapshotOfDeletedVDI(t *testing.T) {
 	sites(t, 0, func(s, _ *site) {
+		s.w.NoTrash()
 		s.create("vm", "1")
 		s.w.Snapshot("vm", "mine")
 		s.run("vm")
