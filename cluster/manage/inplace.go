@@ -3,6 +3,7 @@ package manage
 import (
 	"context"
 	"fmt"
+	"io/fs"
 	"slices"
 	"strings"
 	"time"
@@ -20,8 +21,8 @@ func (m *Manager) PrepareRestores(ctx context.Context, names []string) error {
 	if err != nil {
 		return err
 	}
-	if err := Supported(now, &state.Command{Rollback: &state.Rollback{InPlace: &state.InPlace{}}}); err != nil {
-		return Refuse(err, NeedsUpgrade, "a restore in place needs level 12, and the cluster is at level %d: `sheep cluster upgrade` raises it", now.Level())
+	if !now.AtLevel(12) {
+		return Refuse(fs.ErrInvalid, NeedsUpgrade, "a restore in place needs level 12, and the cluster is at level %d", now.Level())
 	}
 	for _, name := range names {
 		if _, _, err := m.change(ctx, now, "", state.Command{PrepareRollback: &state.PrepareRollback{Name: name}}); err != nil {
