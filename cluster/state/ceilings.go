@@ -40,6 +40,23 @@ func (m *Map) LimitsOf(v *VDI) DiskLimits {
 	return DiskLimits{min(l.IOPS, cmp.Or(top.IOPS, l.IOPS)), min(l.Bandwidth, cmp.Or(top.Bandwidth, l.Bandwidth)), min(l.Burst, top.Burst)}
 }
 
+// ceilingsOf returns the tenants of the working VDIs in a list, with only their names and ceilings.
+// Clients enforce the limits, so every view that has a VDI needs them.
+func (m *Map) ceilingsOf(vdis []*VDI) (list []*Tenant) {
+	owners := map[string]bool{}
+	for _, v := range vdis {
+		if v.State <= Closing {
+			owners[TenantOf(v.Name)] = true
+		}
+	}
+	for _, t := range m.Tenants {
+		if owners[t.Name] {
+			list = append(list, &Tenant{Name: t.Name, Ceilings: t.Ceilings})
+		}
+	}
+	return list
+}
+
 // noteSetter records who has given v the settings that a command names. It refuses a tenant a
 // limit above the ceiling.
 func (e *edit) noteSetter(v *VDI, c *SetVDI) *Error {

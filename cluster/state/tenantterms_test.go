@@ -53,9 +53,21 @@ func TestT7Ceilings(t *testing.T) {
 		if got := reread(t, m).LimitsOf(m.Working(name)); got != want {
 			t.Errorf("%s has %+v, want %+v", name, got, want)
 		}
+		host := &User{Name: "host", Role: Client, Grants: []Grant{{Pattern: "*", Write: true}}}
+		scope := Scope{Names: []string{name}}
+		for whose, view := range map[string]*Map{"a host": m.View(host), "a host's disk": m.DiskView(host, scope),
+			"an operator's disk": m.DiskView(nil, scope), "a reader": m.Listing(&User{Name: "monitor", Role: Reader})} {
+			if got := view.LimitsOf(view.Working(name)); got != want {
+				t.Errorf("%s has %+v in the view of %s, want %+v", name, got, whose, want)
+			}
+		}
 	}
 	expect("acme.a", DiskLimits{1000, 0, burstMin})
 	expect("beta.a", DiskLimits{})
+	other := &User{Name: "other", Role: Client, Grants: []Grant{{Pattern: "beta.*", Write: true}}}
+	if m.View(other).Tenant("acme") != nil {
+		t.Error("a host sees a tenant of which it has no VDI")
+	}
 	refused(t, m, byAnn(vdiSetting("acme.a", "iops", "1001")), Denied, "to 1000")
 	refused(t, m, byAnn(vdiSetting("acme.a", "burst", "24h")), Denied, "to 100ms")
 	m, _ = must(t, m, byAnn(vdiSetting("acme.a", "iops", "500")))

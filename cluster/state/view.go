@@ -12,8 +12,8 @@ import (
 // A view is the part of the map that a user below an operator sees. Commands cannot be applied to
 // it, and they name other users' disks. So a watcher gets its view once, and then what differs.
 
-// View is the map with only the disks that the user's grants name, their ancestors and their
-// sessions.
+// View is the map with only the disks that the user's grants name, their ancestors, their sessions
+// and the ceilings of their tenants.
 func (m *Map) View(u *User) *Map {
 	if u.Tenant != "" {
 		return m.tenantView(u)
@@ -37,6 +37,7 @@ func (m *Map) View(u *User) *Map {
 		}
 	}
 	view.VDIs = byVid(shown)
+	view.Tenants = m.ceilingsOf(view.VDIs)
 	view.Mirrors = m.mirrorsOf(view.VDIs)
 	view.Exports = slices.DeleteFunc(m.exportsOf(view.VDIs), func(x *Export) bool { return u.RightTo(m.VDI(x.Vid).Name) < MayWrite })
 	return view.indexed()
