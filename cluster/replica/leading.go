@@ -156,7 +156,7 @@ func (l *leading) setMembers() {
 			x.joiner = nil
 		}
 		if x.suspected() { // it is not asked any more, and may have refused entries (asksFirst)
-			x.sent = x.acked
+			x.rewind()
 		}
 		x.membership = inSync
 		list = append(list, x)

@@ -51,10 +51,14 @@ func (m *member) inSync() bool { return m.membership >= inSync }
 // suspected says that its removal from the set is wanted.
 func (m *member) suspected() bool { return m.membership == suspected }
 
-// trust ends a suspicion.
+// trust ends a suspicion. The member is not asked any more then, so entries that it has refused
+// are sent again: the acknowledgement of an earlier entry may follow their refusal.
 func (m *member) trust() {
 	if m.membership == suspected {
 		m.membership = inSync
+	}
+	if m.dropped {
+		m.rewind()
 	}
 }
 

@@ -20,7 +20,11 @@ type stream struct {
 
 	resends   int  // early ones since it last acknowledged something (resendSoon)
 	resending bool // one is due
+	dropped   bool // it has refused entries up to sent, which wait for a resend (asksFirst)
 }
+
+// rewind has the entries that the member has not acknowledged sent again, at the latest by tick.
+func (s *stream) rewind() { s.sent, s.dropped = s.acked, false }
 
 // sendBehind has entries behind lsn, which the member has, sent on a connection.
 func (s *stream) sendBehind(lsn uint64, conn *wire.Conn) {
@@ -153,8 +157,9 @@ func (g *group) refused(p *peer, c *wire.Conn, f *wire.Frame, b *wire.Batch) {
 			g.e.log.sparsely("replicas refused entries", m.Node, g.id, fmt.Errorf("%v%s", f.Status, reasonIn(f.Meta)))
 			l.suspect(m)
 		}
+		m.dropped = true
 		if !l.asksFirst(m) {
-			m.sent = m.acked // sent again by tick
+			m.rewind()
 		}
 	}
 }

@@ -91,7 +91,7 @@ func (l *leading) askToSync(m *member, now time.Time, b *wire.Batch, answered fu
 // its acknowledgement ends the suspicion. mu is held.
 func (l *leading) confirmed(m *member, b *wire.Batch) {
 	if m.acked < l.log.last {
-		m.sent = m.acked
+		m.rewind()
 		l.pump(m, b)
 		return
 	}
