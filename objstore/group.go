@@ -273,3 +273,6 @@ func (o *object) willChange() {
 		o.g.dirty = append(o.g.dirty, o)
 	}
 }
+
+// Store returns the store that holds the group.
+func (g *Group) Store() *Store { return g.s }

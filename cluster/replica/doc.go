@@ -135,10 +135,11 @@
 //
 // The engine has a ticker, a proposer, a resync scheduler, one goroutine that repairs what scrubs
 // found, one that compares tables, and that of the board (cluster/stall). There are readers of cold
-// blocks (readersMax), resyncs (resyncsMax, of which copiersMax copy), one for each frame of copied
-// blocks that arrives (copiersMax for each primary), and a dialer for each peer that cannot be
-// reached. All end with Close, and so do those of the jobs and of the holder. Everything else runs
-// in the goroutine that brought the frame or request.
+// blocks and repairs of bad ones (readersMax of either work on a drive), resyncs (resyncsMax, of
+// which copiersMax copy), one for each frame of copied blocks that arrives (copiersMax for each
+// primary), and a dialer for each peer that cannot be reached. All end with Close, and so do those
+// of the jobs and of the holder. Everything else runs in the goroutine that brought the frame or
+// request.
 //
 // One goroutine offers outdated copies, up to offersMax at once. A primary has one for each offer
 // that it examines, of which copiersMax read. A primary has one for each disputed group.

@@ -99,7 +99,7 @@ const (
 	replicaSilenceMax = 2 * time.Second
 	// A flush may take this long on a slow disk before its node is dropped.
 	syncSilenceMax = 8 * time.Second
-	readersMax     = 64   // goroutines that wait for cold blocks
+	readersMax     = 64   // goroutines that wait for cold blocks of one drive
 	parkedMax      = 4096 // requests waiting in one group
 	tailMax        = 4096 // numbered and uncommitted entries of one group
 )
@@ -127,7 +127,6 @@ type Engine struct {
 	resyncer resyncer
 	closings closings
 	rot      rotFindings
-	readers  chan struct{} // those that wait for cold blocks
 	ownLoad  ownLoad
 	pace     pace
 	fair     fairness
@@ -195,7 +194,7 @@ func New(cfg Config) *Engine {
 	if cfg.BacklogBytesMax <= 0 {
 		cfg.BacklogBytesMax = defaultBacklogBytes
 	}
-	e := &Engine{cfg: cfg, log: logger{Logger: cfg.Logger}, readers: make(chan struct{}, readersMax)}
+	e := &Engine{cfg: cfg, log: logger{Logger: cfg.Logger}}
 	e.start = time.Now().Add(-time.Minute)
 	e.ctx, e.cancel = context.WithCancel(context.Background())
 	e.backlogRoom = semaphore.NewWeighted(cfg.BacklogBytesMax)

@@ -41,14 +41,15 @@ func (e *Engine) Remembers(id state.GroupID, sess uint64) int {
 	return 0
 }
 
-// HoldReaders has reads that must wait for a disk wait until release.
+// HoldReaders has reads that must wait for the first drive wait until release.
 func (e *Engine) HoldReaders() (release func()) {
-	for range cap(e.readers) {
-		e.readers <- struct{}{}
+	readers := e.disks.loader(e.cfg.Stores()[0]).readers
+	for range cap(readers) {
+		readers <- struct{}{}
 	}
 	return func() {
-		for range cap(e.readers) {
-			<-e.readers
+		for range cap(readers) {
+			<-readers
 		}
 	}
 }

@@ -71,7 +71,7 @@ func (t *takingOver) loadUnflushed(l *leading) {
 	t.loading = true
 	data := l.local.data
 	l.e.wg.Go(func() {
-		l.e.readers <- struct{}{}
+		release := l.e.awaitReader(data)
 		var failed error
 		err := data.Objects(data.Flushed().LSN, func(o objstore.ObjectInfo) bool {
 			if _, failed = data.Layers(o.Key); errors.Is(failed, objstore.ErrDamaged) {
@@ -79,7 +79,7 @@ func (t *takingOver) loadUnflushed(l *leading) {
 			}
 			return failed == nil
 		})
-		<-l.e.readers
+		release()
 		var b wire.Batch
 		defer b.End()
 		l.mu.Lock()

@@ -102,11 +102,12 @@ func (l *leading) readLater(r *wire.Request, v *view, st *objstore.Group, since 
 	return done, func() error {
 		if l.coder != nil {
 			err := l.fetchDecoding(st, r, v)
-			l.awaitShards(err)
+			if errors.Is(err, errShardsAway) && mayWait(r) {
+				l.awaitShards(err)
+			}
 			return err
 		}
-		l.e.readers <- struct{}{}
-		defer func() { <-l.e.readers }()
+		defer l.e.awaitReader(st)()
 		return fetch(st, r, v, false)
 	}
 }

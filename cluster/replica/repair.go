@@ -27,13 +27,14 @@ func (l *leading) repair(r *wire.Request, v *view, bad *objstore.BlockError) {
 			"next", "run `sheep cluster check`; replace the drive if this repeats")
 	}
 	l.fetch(r)
+	places := l.e.disks.loader(l.local.store).repairs
 	l.e.wg.Go(func() {
-		l.e.readers <- struct{}{}
+		places <- struct{}{}
 		err := l.heal(bad)
 		if errors.Is(err, errNoCopy) && !waits && errors.Is(bad, objstore.ErrDamaged) && r.Kind != wire.KindRead && r.Kind != wire.KindExtents {
 			err = l.healObject(bad.Key)
 		}
-		<-l.e.readers
+		<-places
 		if errors.Is(err, errNoCopy) && l.healFromKept(bad) {
 			err = nil
 		}
