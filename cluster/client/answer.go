@@ -44,7 +44,7 @@ func (p *call) Answered(r *wire.Request, b *wire.Batch) {
 			c.retry(p, 0)
 		}
 	case wire.StatusBehind, wire.StatusBusy, wire.StatusOldConn, wire.StatusGap:
-		if p.epoch != 0 && !p.groupIsBusy() { // a new epoch ends the other relayed requests too
+		if p.needsNewEpoch() {
 			c.peer(p.node, p.lane()).renewRelay(p.epoch)
 		}
 		if p.unwanted() {

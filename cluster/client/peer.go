@@ -273,6 +273,11 @@ func (p *peer) greeted(conn *wire.Conn, f *wire.Frame, b *wire.Batch) {
 		conn.Close(fmt.Errorf("handshake refused: %s %s", f.Status, f.Meta))
 		return
 	}
+	if p.outage.relayed > p.epoch { // a relayed change may still arrive, and would not be refused
+		p.mu.Unlock()
+		conn.Close(fmt.Errorf("requests for node %d were relayed during the handshake", p.node))
+		return
+	}
 	p.set(peerReady)
 	p.outage = outage{}
 	list := p.waiting.drain()

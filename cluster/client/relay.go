@@ -46,6 +46,16 @@ func (p *peer) relayEpoch(pc *call) uint64 {
 	return p.outage.relayed
 }
 
+// needsNewEpoch reports whether a refused call must not be relayed under its epoch again. A new
+// epoch ends all other relayed requests at that primary too, so it is taken only where R15 needs
+// it, or the primary knows a newer one (R41). A late copy of a read or a flush does no harm.
+func (p *call) needsNewEpoch() bool {
+	r := &p.req
+	// A relay that gives up says "behind". Unlike a group, it names no map.
+	mayStillArrive := r.Status != wire.StatusBusy && r.Done.Index == 0
+	return p.epoch != 0 && (r.Status == wire.StatusOldConn || p.changes() && mayStillArrive)
+}
+
 // renewRelay gives relayed requests a new epoch after a refusal under the old one: whoever passed
 // it on may have given up while the request still waits at the primary, where it must not be
 // numbered beside its successor.
