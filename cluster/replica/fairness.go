@@ -1,6 +1,7 @@
 package replica
 
 import (
+	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -11,9 +12,9 @@ import (
 )
 
 // Tenants take turns at a node (T9). While it serves more than one party, each tenant has a window
-// of requests under way, and the rest wait in order. All windows have one size, so more VDIs or
-// deeper queues give it no more requests under way. The VDIs of no tenant are one party, which
-// never waits.
+// of requests under way, and the rest wait. All windows have one size, so more VDIs or deeper
+// queues give it no more requests under way. Its VDIs get the free places in rotation, so that none
+// waits behind the queue of another (R41). The VDIs of no tenant are one party, which never waits.
 //
 // A request that waits here is like one that is still in the network: nothing is decided about it.
 
@@ -31,8 +32,8 @@ type line struct {
 
 	mu      sync.Mutex // guards what follows; no other lock is held
 	turns   load.Turns
-	waiting []*wire.Request
-	timed   bool // a timer will call admit
+	waiting [][]*wire.Request // a queue for each VDI, none empty; the first one is served next
+	timed   bool              // a timer will call admit
 }
 
 // tenantTurn is the places of one request.
@@ -60,9 +61,30 @@ func (e *Engine) hasTurn(r *wire.Request) bool {
 	if l.turns.Advance(now, l.e.driveCount); len(l.waiting) == 0 && l.take(r) {
 		return true
 	}
-	l.waiting = append(l.waiting, r)
+	l.enqueue(r)
 	l.watch()
 	return false
+}
+
+// enqueue has a request wait behind those of its VDI. mu is held.
+func (l *line) enqueue(r *wire.Request) {
+	i := slices.IndexFunc(l.waiting, func(q []*wire.Request) bool { return q[0].IO.Vid == r.IO.Vid })
+	if i < 0 {
+		l.waiting = append(l.waiting, []*wire.Request{r})
+	} else {
+		l.waiting[i] = append(l.waiting[i], r)
+	}
+}
+
+// dequeue takes the next request out, and moves its VDI to the end. mu is held.
+func (l *line) dequeue() *wire.Request {
+	q := l.waiting[0]
+	r := q[0]
+	q[0], l.waiting = nil, l.waiting[1:]
+	if len(q) > 1 {
+		l.waiting = append(l.waiting, q[1:])
+	}
+	return r
 }
 
 func (e *Engine) shared(now time.Duration) bool {
@@ -128,18 +150,16 @@ func (t *tenantTurn) Complete(b *wire.Batch) {
 // admit passes on the requests that fit into the window, or all if the node is no longer shared. It
 // is called with mu held, and releases it.
 func (l *line) admit(b *wire.Batch) {
-	now, n := l.e.now(), 0
+	now := l.e.now()
 	l.turns.Advance(now, l.e.driveCount)
 	all := !l.e.shared(now) || l.e.ctx.Err() != nil
-	for n < len(l.waiting) && (all || l.take(l.waiting[n])) {
-		n++
+	ready := make([]*wire.Request, 0, 8)
+	for len(l.waiting) > 0 && (all || l.take(l.waiting[0][0])) {
+		ready = append(ready, l.dequeue())
 	}
-	ready := l.waiting[:n:n]
-	l.waiting = l.waiting[n:]
 	l.watch()
 	l.mu.Unlock()
-	for i, r := range ready {
-		ready[i] = nil
+	for _, r := range ready {
 		g := l.e.group(state.GroupID(r.Group))
 		g.mu.Lock()
 		g.handleParked(r, b)
