@@ -28,6 +28,9 @@ func (c *Client) retry(p *call, want uint64) {
 const (
 	backoffMin = 2 * time.Millisecond
 	backoffMax = 500 * time.Millisecond
+	// copiesPause is added while a change waits for copies, since each try carries its data. A map
+	// that ends the wait ends the pause too.
+	copiesPause = 4 * time.Second
 )
 
 // backoff grows with the tries, and is spread so that many who were refused together don't come
@@ -68,14 +71,18 @@ func (c *Client) unpark(m *state.Map, newMap bool, now time.Time, b *wire.Batch)
 	list := c.parked.calls.drain()
 	var ready callList
 	for p := list.pop(); p != nil; p = list.pop() {
-		due := p.want != 0 && m.Index >= p.want || p.want == 0 && !now.Before(p.until)
+		until := p.until
+		if p.changes() && p.groupIsBusy() && lacksCopies(m, m.Group(p.group())) {
+			until = until.Add(copiesPause)
+		}
+		due := p.want != 0 && m.Index >= p.want || p.want == 0 && !now.Before(until)
 		if due || newMap && p.moved(m) {
 			ready.push(p)
 			continue
 		}
 		c.parked.calls.push(p)
-		if p.want == 0 && (next.IsZero() || p.until.Before(next)) {
-			next = p.until
+		if p.want == 0 && (next.IsZero() || until.Before(next)) {
+			next = until
 		}
 	}
 	c.parked.mu.Unlock()
@@ -84,6 +91,22 @@ func (c *Client) unpark(m *state.Map, newMap bool, now time.Time, b *wire.Batch)
 		c.dispatch(p, b)
 	}
 	return next
+}
+
+// lacksCopies reports whether fewer members of a group are in service than its writes need. g may
+// be nil.
+func lacksCopies(m *state.Map, g *state.Group) bool {
+	if g == nil {
+		return false
+	}
+	serving := 0
+	for _, b := range g.InSync {
+		if m.InService(b) {
+			serving++
+		}
+	}
+	pool := m.Pool(g.ID.Pool())
+	return pool != nil && serving < pool.MinCopies
 }
 
 // moved says that a map has another primary for p's group than the one it was sent to, or another

@@ -184,6 +184,9 @@ func (p *call) whyParked(m *state.Map) string {
 		}
 		return fmt.Sprintf("no node with a complete copy of group %d is in service: start %s", g.ID, strings.Join(names, " or "))
 	}
+	if p.groupIsBusy() && p.changes() && lacksCopies(m, g) {
+		return p.s.c.whyUnanswered(m, g.Primary.Node)
+	}
 	said := p.req.Status.String()
 	if p.req.Message != "" {
 		said += ", " + p.req.Message
@@ -195,16 +198,7 @@ func (p *call) whyParked(m *state.Map) string {
 func (c *Client) whyUnanswered(m *state.Map, node state.NodeID) string {
 	short, example := 0, (*state.Group)(nil)
 	for _, g := range m.Groups {
-		if g.Primary.Node != node {
-			continue
-		}
-		serving := 0
-		for _, b := range g.InSync {
-			if m.InService(b) {
-				serving++
-			}
-		}
-		if pool := m.Pool(g.ID.Pool()); pool != nil && serving < pool.MinCopies {
+		if g.Primary.Node == node && lacksCopies(m, g) {
 			short, example = short+1, g
 		}
 	}

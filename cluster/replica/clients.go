@@ -99,6 +99,16 @@ type connRequest struct {
 	cost   int // bytes that are charged to the connection's account
 
 	relayed bool // another node has passed it on (R18)
+	waits   bool // cost counts as waiting (mayWait)
+}
+
+// discharge gives the request's memory back to its account.
+func (cr *connRequest) discharge() {
+	if cr.waits {
+		cr.conn.Account().EndWait(cr.cost)
+	}
+	cr.conn.Discharge(cr.cost)
+	cr.cost, cr.waits = 0, false
 }
 
 // requestBytes is what a request takes besides its data.
@@ -150,7 +160,7 @@ func (e *Engine) forward(c *wire.Conn, f *wire.Frame, sg *state.Group, b *wire.B
 	}
 	h := wire.Header{Kind: wire.KindRelay, Flags: f.Flags | relayedOnce, Group: f.Group, Term: f.Term}
 	id, cost := f.ID, requestBytes+len(f.Data)
-	if c.Account().Take(cost) != nil {
+	if c.Charge(cost) != nil {
 		e.answer(c, f, wire.StatusBusy, (&wire.Moved{}).Append(nil), b)
 		return
 	}
@@ -161,13 +171,13 @@ func (e *Engine) forward(c *wire.Conn, f *wire.Frame, sg *state.Group, b *wire.B
 		if a != nil {
 			back.Status, back.Term, meta, data = a.Status, a.Term, a.Meta, a.Data
 		}
-		c.Account().Add(-cost)
+		c.Discharge(cost)
 		c.Send(&back, meta, data, nil)
 		b.Flush(c)
 	}, b)
 	buf.Release()
 	if !ok {
-		c.Account().Add(-cost)
+		c.Discharge(cost)
 		e.answer(c, f, wire.StatusBehind, (&wire.Moved{}).Append(nil), b)
 	}
 }
@@ -195,7 +205,7 @@ func (e *Engine) serve(c *wire.Conn, f *wire.Frame, kind wire.Kind, meta []byte,
 	if kind == wire.KindRead {
 		cost += int(min(r.IO.Len, objstore.ObjectSize))
 	}
-	if c.Account().Take(cost) != nil {
+	if c.Charge(cost) != nil {
 		r.Status = wire.StatusBusy
 		b.Complete(&r.Request)
 		return
@@ -271,7 +281,7 @@ func (cr *connRequest) Answered(r *wire.Request, b *wire.Batch) {
 	if cr.buf != nil {
 		owner = cr.buf
 	}
-	cr.conn.Account().Add(-cr.cost)
+	cr.discharge()
 	cr.conn.Send(&h, meta, data, owner)
 	b.Flush(cr.conn)
 	if cr.buf != nil {

@@ -67,9 +67,12 @@ func (l *leading) retryDecoding(r *wire.Request, b *wire.Batch) {
 		l.refuse(r, wire.StatusBehind, b)
 		return
 	}
-	if r.Kind == wire.KindRead {
+	switch {
+	case !mayWait(r):
+		l.refuse(r, wire.StatusBusy, b)
+	case r.Kind == wire.KindRead:
 		l.handleParked(r, b)
-	} else {
+	default:
 		l.loadLater(r, l.e.inUse.view(), b)
 	}
 }

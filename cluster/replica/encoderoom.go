@@ -224,7 +224,7 @@ func (l *leading) yieldToEncoder(r *wire.Request, b *wire.Batch) bool {
 		!l.e.codes.encoded.within(GainLag) || !l.coder.Status().Encoding {
 		return false
 	}
-	l.park(r, b)
+	l.parkOrRefuse(r, b)
 	return true
 }
 

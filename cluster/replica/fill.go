@@ -23,9 +23,6 @@ const (
 	// fillPatience is after how long a request goes back to its client, which sends it again if
 	// anyone still waits. That may last days, and clients drop a connection that owes an answer.
 	fillPatience = 10 * time.Second
-	// fillerRoom is the memory that waiting requests leave in their user's account. The filler may
-	// have the same user.
-	fillerRoom = 4 * objstore.ObjectSize
 )
 
 // fillsUnder returns the fills that a VDI reads through, the nearest first.
@@ -184,12 +181,7 @@ func (l *leading) waitingForFill(r *wire.Request) *wire.Request {
 // parkForFill has a request wait here if there is room, and otherwise at its client. mu is held.
 func (l *leading) parkForFill(r *wire.Request, b *wire.Batch) {
 	invariant.Held(&l.mu)
-	stays := len(l.parked) < fillParkedMax && l.e.now()-time.Duration(r.Came) < fillPatience
-	if cr, remote := r.To.(*connRequest); remote {
-		// A relay would give up first, and the client would not learn that the request has ended.
-		stays = stays && !cr.relayed && cr.conn.Account().Fits(fillerRoom)
-	}
-	if stays {
+	if len(l.parked) < fillParkedMax && l.e.now()-time.Duration(r.Came) < fillPatience && mayWait(r) {
 		r.EndTurn(b) // the filler's write needs a turn of the same tenant
 		l.park(r, b)
 	} else {

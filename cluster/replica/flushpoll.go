@@ -57,7 +57,7 @@ func (e *Engine) pollFlush(r *connRequest, b *wire.Batch) {
 func (p *flushPoll) begin(g *group, flush *wire.Request, b *wire.Batch) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	l, account := g.leading, p.r.conn.Account()
+	l := g.leading
 	if l == nil {
 		return
 	}
@@ -65,8 +65,7 @@ func (p *flushPoll) begin(g *group, flush *wire.Request, b *wire.Batch) {
 	case what != proceed:
 	case l.log.commit <= l.durable:
 		p.durable.Set(g.id.Index())
-	case account.Fits(requestBytes):
-		account.Add(requestBytes)
+	case p.r.conn.Charge(requestBytes) == nil:
 		p.r.cost += requestBytes
 		p.left.Add(1)
 		r := new(*flush)

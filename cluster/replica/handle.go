@@ -83,7 +83,11 @@ func (l *leading) handle(r *wire.Request, v *view, b *wire.Batch) {
 		}
 	default:
 		r.EndTurn(b) // unlike back pressure, this wait says nothing about the node's load
-		l.park(r, b)
+		if what == parkHeld && !l.hold.overdue() {
+			l.park(r, b)
+		} else {
+			l.parkOrRefuse(r, b)
+		}
 	}
 }
 

@@ -281,6 +281,9 @@ func (l *leading) tick(now time.Time, seldom bool, b *wire.Batch) {
 		l.advance(b)
 		l.rerun(b)
 	}
+	if l.awaitsMember() {
+		l.dischargeStranded()
+	}
 	l.flushes.setChanged(l, b)
 	for _, m := range l.members {
 		l.pump(m, b)

@@ -63,9 +63,65 @@ func (l *leading) park(r *wire.Request, b *wire.Batch) {
 	l.stir()
 }
 
+// mayWait reports whether a request may wait on this node for an unlimited time. Otherwise it has
+// to wait at its client, so that it delays no other VDI (R41):
+//
+//   - The VDIs of a user share its memory, of which waiting requests get only a part.
+//   - A relay gives a request up after 2 s, and its client must then fence all that it has relayed.
+func mayWait(r *wire.Request) bool {
+	cr, remote := r.To.(*connRequest)
+	if !remote {
+		return true
+	}
+	if !cr.waits && !cr.relayed {
+		cr.waits = cr.conn.Account().BeginWait(cr.cost)
+	}
+	return cr.waits
+}
+
+// parkOrRefuse is park for a wait that has no time limit. mu is held.
+func (l *leading) parkOrRefuse(r *wire.Request, b *wire.Batch) {
+	if mayWait(r) {
+		l.park(r, b)
+	} else {
+		l.refuse(r, wire.StatusBusy, b)
+	}
+}
+
+// awaitsMember reports whether changes wait until a member answers, leaves the set or joins it.
+func (l *leading) awaitsMember() bool { return l.low() || l.stalled() }
+
+// dischargeStranded stops charging users for the requests that were under way when the group began
+// to wait for a member. These can fill an account, and a numbered write cannot be refused. Their
+// memory does not grow, because the group numbers no further write meanwhile. mu is held.
+func (l *leading) dischargeStranded() {
+	discharge := func(r *wire.Request) {
+		if r == nil || r.Kind == wire.KindFlush { // further flushes are accepted
+			return
+		}
+		if cr, remote := r.To.(*connRequest); remote && !cr.waits {
+			cr.discharge()
+		}
+	}
+	for _, en := range l.log.tail {
+		discharge(en.req)
+	}
+	for _, x := range l.reads {
+		discharge(x.r)
+	}
+	for _, w := range l.flushes.next {
+		discharge(w.r)
+	}
+	if round := l.flushes.round; round != nil {
+		for _, w := range round.waiters {
+			discharge(w.r)
+		}
+	}
+}
+
 // parkRead has a read wait until lsn is committed. mu is held.
 func (l *leading) parkRead(r *wire.Request, lsn uint64, b *wire.Batch) {
-	if len(l.reads) >= parkedMax {
+	if len(l.reads) >= parkedMax || l.awaitsMember() && !mayWait(r) {
 		l.refuse(r, wire.StatusBusy, b)
 		return
 	}

@@ -94,6 +94,13 @@ type hold struct {
 	releasing bool // the writes that were held are being handled
 }
 
+// holdGrace is how long after the planned end of a hold all its writes still keep their places. It
+// exceeds a client's pause between two tries, so that a refused write gets into the next hold.
+const holdGrace = 600 * time.Millisecond
+
+// overdue reports whether the hold waits for a drive that may never catch up.
+func (h *hold) overdue() bool { return time.Since(h.until) > holdGrace }
+
 // holdBack parks a write if a drive of the group is under pressure. mu is held.
 func (l *leading) holdBack(r *wire.Request, b *wire.Batch) bool {
 	invariant.Held(&l.mu)

@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"net"
 	"sync"
+	"sync/atomic"
 	"syscall"
 	"time"
 
@@ -44,6 +45,7 @@ type Conn struct {
 	User any // the handler's own; set before Start
 
 	account *connlimit.Account // see account.go
+	handled atomic.Int64       // bytes that Charge has charged to it
 
 	mu      sync.Mutex // guards what follows
 	segs    []segment  // queued, oldest first

@@ -16,6 +16,8 @@ type Account struct {
 	name  string
 	bytes atomic.Int64
 
+	waiting atomic.Int64 // the part of bytes that BeginWait has admitted
+
 	// Table.mu guards these.
 	entries list.List // of *Entry, oldest first
 	scanned time.Time // when none of them was idle
@@ -48,8 +50,11 @@ func (a *Account) Fits(n int) bool {
 
 // Take charges n bytes of a request if they fit. The error is a *Refusal. Callers that race may
 // take a little too much.
-func (a *Account) Take(n int) error {
-	if !a.Fits(n) {
+func (a *Account) Take(n int) error { return a.TakeLeaving(n, 0) }
+
+// TakeLeaving is Take for a request that has to leave room for spare bytes more.
+func (a *Account) TakeLeaving(n, spare int) error {
+	if !a.Fits(n + spare) {
 		r := refuse(LimitMemory, "the requests of %s need more than its share of the %d MiB that this node's --memory allows for requests",
 			a.name, a.t.limits.RequestBytes>>20)
 		a.t.note(r)
@@ -64,6 +69,30 @@ func (a *Account) Add(n int) {
 	if a != nil && n != 0 {
 		a.bytes.Add(int64(n))
 		a.t.freeBytes.Add(-int64(n))
+	}
+}
+
+// waitingPart of the free memory is what the waiting requests of an account may hold. With one
+// account, that is a fifth of the memory, and leaves three tenths to its other requests.
+const waitingPart = 4
+
+// BeginWait reports whether n bytes that the account holds may stay for an unlimited time. If so,
+// EndWait must follow.
+func (a *Account) BeginWait(n int) bool {
+	if a == nil {
+		return true
+	}
+	if a.waiting.Load()+int64(n) > a.t.freeBytes.Load()/waitingPart {
+		return false
+	}
+	a.waiting.Add(int64(n))
+	return true
+}
+
+// EndWait undoes BeginWait.
+func (a *Account) EndWait(n int) {
+	if a != nil {
+		a.waiting.Add(-int64(n))
 	}
 }
 

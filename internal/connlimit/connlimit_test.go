@@ -224,6 +224,23 @@ func TestMemoryIsSharedLikeConnections(t *testing.T) {
 	}
 }
 
+func TestWaitingRequestsLeaveRoom(t *testing.T) {
+	_, entry := newTable().arrive(1)
+	a, waiting := entry.Account(), 0
+	const n = 64 << 10
+	for a.Take(n) == nil && a.BeginWait(n) {
+		waiting += n
+	}
+	a.Add(-n) // the last one goes back to its client
+	if waiting != (8<<20)/5/n*n || !a.Fits(4<<20) {
+		t.Errorf("%d bytes wait; another request of 4 MiB fits: %v", waiting, a.Fits(4<<20))
+	}
+	a.EndWait(n)
+	if !a.BeginWait(n) {
+		t.Error("a request that has ended keeps its place")
+	}
+}
+
 func TestLimitsLeaveFilesAndMemory(t *testing.T) {
 	for _, files := range []int{1024, 4096, 20000, 65536, 524288, 1 << 20} {
 		for _, memory := range []int64{256 << 20, 4 << 30, 1 << 50} {
