@@ -47,6 +47,7 @@ type aimer struct {
 	nodes, copies, minCopies, groups int
 	partBlocks                       int  // 0: no object is copied in parts
 	losesUnsynced                    bool // a power cut takes all that was not synced, and not a part
+	lasting                          bool // drives fail more often, and groups must serve before they are healed
 
 	volume *volume
 	admins sync.WaitGroup // of the commands that begin a protocol
@@ -75,7 +76,7 @@ func aimedBeginning(seed uint64) beginning {
 	shape := aimedShapes[r.IntN(len(aimedShapes))]
 	a := &aimer{nodes: shape[0], copies: shape[1], minCopies: shape[2], groups: 1 + r.IntN(4)/3,
 		partBlocks: []int{0, 8}[r.IntN(2)], losesUnsynced: r.IntN(4) > 0, chance: seeded.Stream(seed, "hooks"),
-		terms: map[*world.Machine]uint64{}}
+		terms: map[*world.Machine]uint64{}, lasting: seeded.Stream(seed, "lasting").IntN(3) == 0}
 	b := beginning{has: featureSet{}, level: cmp.Or(*simLevel, state.NewestLevel), aims: a}
 	with, without := namesIn(*simWith), namesIn(*simWithout)
 	for name, percent := range aimedFeatures { // each has its own stream, so their order does not matter
@@ -111,7 +112,7 @@ func (a *aimer) live(w *sim) {
 		p, r := urn.Draw()
 		a.use(r)
 		a.episode(p)
-		w.abandoned = !a.recover() || !a.compare()
+		w.abandoned = a.lasting && !a.servesUnhealed() || !a.recover() || !a.compare()
 	}
 }
 
@@ -154,7 +155,11 @@ func (a *aimer) newTrap(at ...*protocol) *trap {
 	}
 	t.way = []world.Way{world.Kill, world.Kill, world.Kill, world.Vanish, world.Power, world.Power}[a.r.IntN(6)]
 	failing := slices.ContainsFunc(a.present(), func(m *machine) bool { return m.faults.dead.Load() != nil })
-	if a.r.IntN(10) == 0 && !failing {
+	drives := 1 // of 10 faults
+	if a.lasting {
+		drives = 6
+	}
+	if a.r.IntN(10) < drives && !failing {
 		t.drive = deadDisks[a.r.IntN(len(deadDisks))]
 	}
 	return t
@@ -310,14 +315,32 @@ func (a *aimer) recover() bool {
 
 // served reports whether each group's primary has finished its takeover.
 func (a *aimer) served() bool {
-	return !slices.ContainsFunc(a.w.Map().Groups, func(g *state.Group) bool {
-		return !slices.ContainsFunc(a.present(), func(m *machine) bool {
-			n := m.Node()
-			if n == nil || n.Self() != g.Primary {
-				return false
-			}
-			c, ok := n.Engine().Copy(g.ID, false)
-			return ok && c.Serves
-		})
+	return !slices.ContainsFunc(a.w.Map().Groups, func(g *state.Group) bool { return !a.serves(g) })
+}
+
+// serves is served for one group.
+func (a *aimer) serves(g *state.Group) bool {
+	return slices.ContainsFunc(a.present(), func(m *machine) bool {
+		n := m.Node()
+		if n == nil || n.Self() != g.Primary {
+			return false
+		}
+		c, ok := n.Engine().Copy(g.ID, false)
+		return ok && c.Serves
+	})
+}
+
+// servesUnhealed requires that takeovers end while the failed drives and the stopped nodes stay
+// away. A group is excused if the map shows that it has no primary, is lost, or is resuming.
+func (a *aimer) servesUnhealed() bool {
+	w := a.w
+	waits := func(g *state.Group) bool {
+		excused := g.Primary.Node == state.NoNode || g.Lost() || g.RecoveredAt != g.Resumes
+		return !excused && !a.serves(g)
+	}
+	return w.until(40*time.Second, "takeovers end without healing", func() bool {
+		a.attend()
+		noQuorum := 2*len(a.stopped()) >= len(a.present()) || w.Leader() == nil
+		return noQuorum || !slices.ContainsFunc(w.Map().Groups, waits)
 	})
 }

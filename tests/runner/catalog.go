@@ -212,6 +212,7 @@ func (c *catalog) addSimulations() {
 		{"backups/1", long | gate, archive, "-run YearOfBackups -model.seed 1 -model.runs 120", ""},
 		{"backups/2", long, archive, "-run YearOfBackups -model.seed 2 -model.runs 120", ""},
 		{"beyond", long | gate, sim, "-run BeyondRedundancy -sim.beyond 200", "-sim.first"},
+		{"bystander", long | gate, sim, "-run ^TestBystander$ -sim.bystanders 500", "-sim.first"},
 		{"damage/pairs", gate, damage, "-run TestTable$ -damage.pairs", "-damage.first"},
 		{"damage/table", long, damage, "-run Table -damage.cells 6000 -timeout 5h", "-damage.first"},
 		{"damage/two-nodes", long | gate, damage, "-run TwoDamaged -damage.seeds 200", "-damage.first"},

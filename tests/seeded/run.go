@@ -19,6 +19,7 @@ type Driver struct{ Name, Package, Test string }
 var Drivers = []Driver{
 	{"simulation", "cluster/simulation", "TestSimulation"},
 	{"aimed", "cluster/simulation", "TestAimedFaults"},
+	{"bystander", "cluster/simulation", "TestBystander"},
 	{"secondaries", "cluster/simulation", "TestSecondaryReads"},
 	{"starved", "cluster/simulation", "TestStarved"},
 	{"nvme-hosts", "cluster/simulation", "TestNVMeHosts"},
