@@ -90,16 +90,19 @@ groups:
           description: "Check that machine's first drive and its memory."
 
       # A node that is down cannot say which target it is, so the two are only counted.
+      # The second half finds nodes that are missing from the targets.
       - alert: NodeDown
         expr: >-
           up{job="sheepdog"} == 0
           unless on (job) (count by (job) (up{job="sheepdog"} == 0)
           <= count by (job) (max by (job, subject) (sheepdog_finding_acknowledged{code="node-down"} or sheepdog_finding{code="maintenance"}))
           unless on (job) (sheepdog_finding{code="node-down"} unless ignoring (own) sheepdog_finding_acknowledged))
+          or (max by (job, subject, subject_name) (sheepdog_finding{code="node-down"} unless ignoring (own) sheepdog_finding_acknowledged)
+          unless on (job) count by (job) (up{job="sheepdog"} == 0) >= count by (job) (max by (job, subject) (sheepdog_finding{code="node-down"})))
         for: 5m
         labels: {severity: warning}
         annotations:
-          summary: "Node {{ $labels.instance }} is down"
+          summary: "Node {{ or $labels.instance $labels.subject_name $labels.subject }} is down"
           description: "Start it. `journalctl -u sheep` on that machine says why it stopped."
 
       - alert: MajorityAtRisk

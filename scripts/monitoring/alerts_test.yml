@@ -467,6 +467,26 @@ tests:
           - {labels: '{alertname="MajorityAtRisk"}', value: 1}
           - {labels: '{alertname="NodeDown"}', value: 1}
 
+  # A node that is no target is missed too: alone, then beside one that is, until it is acknowledged.
+  - interval: 1m
+    input_series:
+      - {series: 'up{job="sheepdog",instance="a:7000"}', values: 1x60}
+      - {series: 'up{job="sheepdog",instance="b:7000"}', values: 1x19 0x19 1x20}
+      - {series: 'sheepdog_finding{job="sheepdog",instance="a:7000",code="node-down",severity="warning",subject="node 1",subject_name="node2"}', values: _x20 1x19 stale}
+      - {series: 'sheepdog_finding{job="sheepdog",instance="a:7000",code="node-down",severity="warning",subject="node 3",subject_name="node4"}', values: 1x60}
+      - {series: 'sheepdog_finding_acknowledged{job="sheepdog",instance="a:7000",code="node-down",severity="warning",subject="node 3",subject_name="node4"}', values: _x50 1x10}
+    promql_expr_test:
+      - {expr: 'count(ALERTS{alertstate="firing",subject_name="node4"})', eval_time: 30m, exp_samples: [{value: 1}]}
+      - {expr: ALERTS, eval_time: 55m, exp_samples: []}
+    alert_rule_test:
+      - alertname: NodeDown
+        eval_time: 5m
+        exp_alerts:
+          - exp_labels: {severity: warning, job: sheepdog, subject: node 3, subject_name: node4}
+            exp_annotations:
+              summary: "Node node4 is down"
+              description: "Start it. `journalctl -u sheep` on that machine says why it stopped."
+
   # The maintenance of one node hides no other, and an alert has the name of its node.
   - interval: 1m
     input_series:
