@@ -105,6 +105,7 @@ func (v *View) observe(list ...Finding) {
 		if v.Find(seen.Key) == nil {
 			f := v.add(seen.Key, seen.Text, seen.groups...)
 			f.VDIs, f.Remedies, f.observed = seen.VDIs, seen.Remedies, true
+			f.Severity = cmp.Or(seen.Severity, f.Severity)
 			f.Extent += seen.Extent + len(seen.VDIs)
 		}
 	}

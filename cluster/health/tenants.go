@@ -11,14 +11,15 @@ import (
 	"github.com/sheepdog-go/sheepdog/internal/units"
 )
 
-// tenantFindings returns a finding for each tenant that is near a limit of its quota.
+// tenantFindings returns a finding for each tenant that is near a limit of its quota. A tenant may
+// use all of its quota, so that is a warning only if it exceeds a limit.
 func tenantFindings(m *state.Map) (list []Finding) {
 	for _, t := range m.TenantUses() {
 		var near []string
-		flags, exceeded := "", 0
+		flags, exceeded, severity := "", 0, Info
 		for _, f := range t.Figures() {
 			if f.Exceeded() {
-				exceeded++
+				exceeded, severity = exceeded+1, Warning
 			}
 			if f.Near() {
 				near = append(near, nearText(f))
@@ -27,6 +28,7 @@ func tenantFindings(m *state.Map) (list []Finding) {
 		}
 		if near != nil {
 			list = append(list, Finding{Key: Key{QuotaNear, Subject{Kind: KindTenant, Name: t.Name}},
+				Severity: severity,
 				Extent:   len(near) + exceeded,
 				Text:     fmt.Sprintf("tenant %s uses %s", t.Name, strings.Join(near, ", and ")),
 				Remedies: Advice("have it delete what it does not need, or raise its quota: `sheep tenant set " + t.Name + flags + "`")})

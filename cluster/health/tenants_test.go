@@ -1,6 +1,7 @@
 package health
 
 import (
+	"fmt"
 	"strings"
 	"testing"
 
@@ -27,6 +28,30 @@ func TestAQuotaThatIsExceededIsWorse(t *testing.T) {
 		c.Map.Tenants[0].Holds = &state.Holdings{VDIs: stored}
 		if f := Assess(c.Facts).Find(Key{QuotaNear, Subject{Kind: KindTenant, Name: "acme"}}); f == nil || f.Extent != want {
 			t.Errorf("with %d bytes of 100: %+v", stored, f)
+		}
+	}
+}
+
+func TestOnlyAnExceededQuotaIsAWarning(t *testing.T) {
+	c := newModel(t, 3, 4)
+	for i := range 10 {
+		name := fmt.Sprint("acme.vm", i)
+		c.do(state.Command{CreateVDI: &state.CreateVDI{Name: name, Size: 1 << 20}})
+	}
+	for _, v := range c.Map.VDIs { // quotas need no index
+		snapshot := *v
+		snapshot.State, snapshot.SnapID, snapshot.ByTenant = state.Frozen, 1, true
+		c.Map.VDIs = append(c.Map.VDIs, &snapshot)
+	}
+	c.Map.Tenants = []*state.Tenant{{Name: "acme", Holds: &state.Holdings{VDIs: 10}}}
+	for limit, want := range map[uint64]Severity{11: Info, 10: Info, 9: Warning} {
+		size := limit << 20
+		for _, q := range []state.Quota{{Size: &size}, {VDIs: &limit}, {Snapshots: &limit}, {Stored: &limit},
+			{Size: &size, VDIs: &limit, Snapshots: &limit, Stored: &limit}} {
+			c.Map.Tenants[0].Quota = q
+			if f := Assess(c.Facts).Find(Key{QuotaNear, Subject{Kind: KindTenant, Name: "acme"}}); f == nil || f.Severity != want {
+				t.Errorf("with a quota of %s: %+v", q, f)
+			}
 		}
 	}
 }
