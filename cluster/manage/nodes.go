@@ -9,6 +9,7 @@ import (
 
 	"github.com/sheepdog-go/sheepdog/cluster/health"
 	"github.com/sheepdog-go/sheepdog/cluster/state"
+	"github.com/sheepdog-go/sheepdog/internal/units"
 	"github.com/sheepdog-go/sheepdog/internal/wait"
 )
 
@@ -178,10 +179,8 @@ func (m *Manager) RemoveNode(ctx context.Context, r NodeRequest) (Done, error) {
 		return Done{}, err
 	}
 	remove := state.Command{NodeOut: &state.NodeOut{Node: n.ID, Remove: true}}
-	if n.Portal != "" { // the paths of hosts count, and findNode's map has no exports
-		if now, err = m.Cluster.Map(ctx); err != nil {
-			return Done{}, err
-		}
+	if now, err = m.Cluster.Map(ctx); err != nil { // findNode's map has no exports and no sessions
+		return Done{}, err
 	}
 	if err := now.Admit(&remove); err != nil {
 		return Done{}, err
@@ -197,7 +196,10 @@ func (m *Manager) RemoveNode(ctx context.Context, r NodeRequest) (Done, error) {
 		text += " Without it " + cost + "."
 	}
 	m.warnOfAside(ctx, n)
-	portals := portalNote(now, n.ID)
+	portals, served := portalNote(now, n.ID), servedBy(now, n.ID)
+	if served != "" {
+		text += " Guests that use its NBD server lose their connections to " + served + "."
+	}
 	text += portals
 	if now.Trust != nil {
 		reason, text = EndsLocalClients, text+" A sheep-nbd that runs on its machine without a token loses its VDI."
@@ -212,13 +214,29 @@ func (m *Manager) RemoveNode(ctx context.Context, r NodeRequest) (Done, error) {
 		return Done{}, err
 	}
 	done, err := m.done(ctx, remove)
-	if err == nil && portals != "" { // a forced removal has shown no question
+	if err == nil && served != "" { // a forced removal has shown no question
+		m.warn("", "Warning: node %s has served %s: point their guests to another node.", now.NodeName(n.ID), served)
+	}
+	if err == nil && portals != "" {
 		m.warn("", "Warning: NVMe hosts remember node %s.%s", now.NodeName(n.ID), portals)
 	}
 	if err == nil && now.Security() >= state.PreferTLS {
 		m.warn(KnowsAuthority, "The removed node still has the key of the certificate authority.")
 	}
 	return done, err
+}
+
+// servedShown is how many VDIs the question of a removal names.
+const servedShown = 20
+
+// servedBy names the VDIs that a node itself serves to guests; "": there are none.
+func servedBy(now *state.Map, id state.NodeID) string {
+	var names []string
+	for _, g := range (survey{now: now}).guests(id) {
+		names = append(names, g.VDI)
+	}
+	slices.Sort(names)
+	return units.Some(slices.Compact(names), servedShown)
 }
 
 // AwaitRecovery reports the progress of recovery and rebalancing. It returns when every group has

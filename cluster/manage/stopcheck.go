@@ -148,21 +148,27 @@ func (s survey) check(ids ...state.NodeID) StopCheck {
 	for _, id := range ids {
 		c.Nodes = append(c.Nodes, s.now.NodeName(id))
 	}
+	c.Guests = s.guests(ids...)
+	return c
+}
+
+// guests returns the clients that depend on some nodes.
+func (s survey) guests(ids ...state.NodeID) (list []Guest) {
 	for _, ses := range s.now.Sessions {
 		v := s.now.VDI(ses.Vid)
 		i := slices.IndexFunc(ids, func(id state.NodeID) bool { return s.dependsOn(ses, id) })
 		if v == nil || i < 0 || s.now.OfPortal(ses) { // the paths of NVMe hosts are among the reasons
 			continue
 		}
-		g := Guest{VDI: v.Address(), Node: c.Nodes[i], Client: ses.Owner, Served: ses.Holder.Node != state.NoNode}
+		g := Guest{VDI: v.Address(), Node: s.now.NodeName(ids[i]), Client: ses.Owner, Served: ses.Holder.Node != state.NoNode}
 		if ses.Fills {
 			g.VDI, g.Fills = v.Name, true
 		}
-		if !slices.Contains(c.Guests, g) {
-			c.Guests = append(c.Guests, g)
+		if !slices.Contains(list, g) {
+			list = append(list, g)
 		}
 	}
-	return c
+	return list
 }
 
 // dependsOn reports whether a session is the node's own, or that of a program on its machine. Such
