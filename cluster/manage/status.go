@@ -235,6 +235,7 @@ type Self struct {
 type ClientLevel struct {
 	Addr  string `json:"addr"` // host:port that it comes from
 	Level int    `json:"level"`
+	ID    string `json:"id,omitempty"` // the client of its locks; absent: unknown
 }
 
 // NodeLevel is the highest level that an incarnation of a node could do.

@@ -1,6 +1,7 @@
 package monitor
 
 import (
+	"cmp"
 	"fmt"
 	"net"
 	"slices"
@@ -42,10 +43,22 @@ func LevelsOf(m *state.Map, nodes []manage.Node) manage.Levels {
 		b.Level, b.Program = max(n.Self.Level, 1), "sheep "+n.Self.Version
 		count(b)
 		for _, c := range n.Self.Clients {
-			count(manage.Behind{Addr: c.Addr, Program: describeClient(m, nodes, c.Addr), Level: c.Level})
+			count(manage.Behind{Addr: c.Addr, Program: cmp.Or(describeByLocks(m, c.ID), describeClient(m, nodes, c.Addr)), Level: c.Level})
 		}
 	}
 	return l
+}
+
+// describeByLocks names a client as the list of locks does; "": it has nothing open. The node opens
+// the VDI of `sheep-nbd --direct` as CLIENT+NUMBER.
+func describeByLocks(m *state.Map, id string) string {
+	for _, s := range m.Sessions {
+		own := s.Client == id || strings.HasPrefix(s.Client, id+"+")
+		if v := m.VDI(s.Vid); own && id != "" && v != nil {
+			return s.Owner + " for " + v.Address()
+		}
+	}
+	return ""
 }
 
 // describeClient helps an operator to find the program at the far end of a connection. Older

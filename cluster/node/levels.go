@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/sheepdog-go/sheepdog/cluster/gossip"
+	"github.com/sheepdog-go/sheepdog/cluster/state"
 	"github.com/sheepdog-go/sheepdog/cluster/wire"
 )
 
@@ -17,7 +18,7 @@ type levels struct {
 	tried time.Time   // when noteLevel last tried
 
 	mu      sync.Mutex // guards what follows
-	clients map[*wire.Conn]int
+	clients map[*wire.Conn]Client
 	nodes   map[string]gossip.Meta // by uuid, those that left too
 }
 
@@ -25,16 +26,21 @@ type levels struct {
 type Client struct {
 	Addr  string // host:port that it comes from
 	Level int    // highest that it can do
+	ID    string // as in its sessions; "": it follows the whole map, and has not said
 }
 
-// watching notes a client until the function that it returns is called.
-func (l *levels) watching(c *wire.Conn, level int) (ended func()) {
+// watching notes a client until the function that it returns is called. scope may be nil.
+func (l *levels) watching(c *wire.Conn, level int, scope *state.Scope) (ended func()) {
+	client := Client{Addr: c.RemoteAddr(), Level: level}
+	if scope != nil {
+		client.ID = scope.Client
+	}
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	if l.clients == nil {
-		l.clients = map[*wire.Conn]int{}
+		l.clients = map[*wire.Conn]Client{}
 	}
-	l.clients[c] = level
+	l.clients[c] = client
 	return func() {
 		l.mu.Lock()
 		defer l.mu.Unlock()
@@ -59,8 +65,8 @@ func (l *levels) watchers() []Client {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	list := []Client{}
-	for c, level := range l.clients {
-		list = append(list, Client{c.RemoteAddr(), level})
+	for _, c := range l.clients {
+		list = append(list, c)
 	}
 	slices.SortFunc(list, func(a, b Client) int { return cmp.Compare(a.Addr, b.Addr) })
 	return list

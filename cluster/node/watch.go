@@ -71,7 +71,7 @@ func (k *control) startWatch(c *wire.Conn, f *wire.Frame, b *wire.Batch, watch f
 	h := f.Header
 	if !k.n.life.spawn(func() {
 		defer k.watchers.give(c.Account())
-		defer k.n.levels.watching(c, level)()
+		defer k.n.levels.watching(c, level, scope)()
 		if err := watch(c, watchRequest{from, scope}); err != nil {
 			reply(c, h, wire.StatusInvalid, []byte(err.Error()), nil)
 		}

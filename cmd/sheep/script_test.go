@@ -12,6 +12,7 @@ import (
 	"path/filepath"
 	"regexp"
 	"strconv"
+	"strings"
 	"testing"
 	"time"
 
@@ -69,7 +70,7 @@ func closeAll(list []net.Listener) {
 // beside these, ask for such all the time, and a script's nodes come and go.
 func setFreePorts(e *testscript.Env, variables ...string) error {
 	for _, name := range variables {
-		list, port, err := listenAll(nodeHosts, func() int { return 10000 + rand.IntN(20000) })
+		list, port, err := listenAll(nodeHosts, lowPort)
 		if err != nil {
 			return err
 		}
@@ -78,6 +79,8 @@ func setFreePorts(e *testscript.Env, variables ...string) error {
 	}
 	return nil
 }
+
+func lowPort() int { return 10000 + rand.IntN(20000) }
 
 // TestScripts runs the stories in testdata/script, each against a made-up cluster of three nodes
 // whose agreed state is the true one.
@@ -171,12 +174,12 @@ func exits(ts *testscript.TestScript, neg bool, args []string) {
 	}
 }
 
-// client NODE ADDR LEVEL: a program at ADDR follows the map by way of a node, alone; without ADDR
-// nobody does.
+// client NODE ADDR LEVEL [ID]: a program at ADDR follows the map by way of a node, alone; without
+// ADDR nobody does.
 func followClient(ts *testscript.TestScript, _ bool, args []string) {
 	var list []admin.ClientLevel
-	if len(args) == 3 {
-		list = append(list, admin.ClientLevel{Addr: args[1], Level: int(number(ts, args[2]))})
+	if len(args) >= 3 {
+		list = append(list, admin.ClientLevel{Addr: args[1], Level: int(number(ts, args[2])), ID: strings.Join(args[3:], "")})
 	}
 	fake(ts).SetClients(int(number(ts, args[0])), list...)
 }

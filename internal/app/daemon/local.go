@@ -135,7 +135,7 @@ func (l *localNode) Self() admin.Self {
 // levelsOf is what a node knows of the levels that other programs can do.
 func levelsOf(n *Node) (own int, clients []admin.ClientLevel, heard []admin.NodeLevel) {
 	for _, c := range n.Clients() {
-		clients = append(clients, admin.ClientLevel{Addr: c.Addr, Level: c.Level})
+		clients = append(clients, admin.ClientLevel{Addr: c.Addr, Level: c.Level, ID: c.ID})
 	}
 	for _, x := range n.Map().Nodes {
 		if x.Up || x.Removed {
