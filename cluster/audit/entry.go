@@ -80,7 +80,7 @@ type Filter struct {
 func (f *Filter) picks(e *Entry) bool {
 	named := func(vdi string) bool {
 		disk, _, _ := strings.Cut(vdi, ":")
-		return state.Glob(f.VDI, vdi) || state.Glob(f.VDI, disk)
+		return state.Glob(f.VDI, vdi) || state.Glob(f.VDI, disk) || state.Selects(f.VDI, vdi) || state.Selects(f.VDI, disk)
 	}
 	return (f.User == "" || f.User == e.User) && (f.Kind == "" || f.Kind == e.Kind) && !e.Time.Before(f.Since) &&
 		(f.VDI == "" || slices.ContainsFunc(e.VDIs, named))

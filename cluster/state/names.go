@@ -1,6 +1,7 @@
 package state
 
 import (
+	"path"
 	"strings"
 	"unicode"
 	"unicode/utf8"
@@ -20,6 +21,18 @@ const (
 // control characters, and ':', which stands between name and tag in an NBD export name.
 func CheckName(name string) error {
 	return checkWord("VDI name", name, "/:")
+}
+
+// IsPattern reports whether an argument that selects VDIs can be a pattern, as path.Match reads it.
+func IsPattern(arg string) bool {
+	_, err := path.Match(arg, "")
+	return err == nil && strings.ContainsAny(arg, "*?[")
+}
+
+// Selects reports whether an argument is a VDI's name, or a pattern that matches it.
+func Selects(arg, name string) bool {
+	matches, _ := path.Match(arg, name)
+	return matches || arg == name
 }
 
 // CheckTag refuses a tag that no snapshot can have. A tag is like a name, and may hold ':', as the

@@ -16,6 +16,7 @@ import (
 	"github.com/sheepdog-go/sheepdog/cluster/admin"
 	"github.com/sheepdog-go/sheepdog/cluster/manage"
 	"github.com/sheepdog-go/sheepdog/cluster/state"
+	"github.com/sheepdog-go/sheepdog/cluster/trust"
 	"github.com/sheepdog-go/sheepdog/internal/app/certs"
 	"github.com/sheepdog-go/sheepdog/internal/app/cli/cmdline"
 	"github.com/sheepdog-go/sheepdog/internal/app/cli/nodes"
@@ -112,7 +113,12 @@ func (s *shell) userTokenImport(c *cli.Context) error {
 		return err
 	}
 	r := manage.ImportCertificateRequest{Certificate: cert.Raw, Authority: authority.Raw}
-	return perform(s, c, "Failed to import the certificate in "+c.Args().First(), (*manage.Client).ImportCertificate, r)
+	err = perform(s, c, "Failed to import the certificate in "+c.Args().First(), (*manage.Client).ImportCertificate, r)
+	if err != nil || style(c) != output.JSON {
+		return err
+	}
+	t := state.UserToken{Key: trust.Fingerprint(cert.PublicKey)}
+	return output.Value(s.out, manage.UserToken{User: cert.Subject.CommonName, ID: t.ID(), Created: time.Now(), Until: cert.NotAfter})
 }
 
 func (s *shell) userTokenList(c *cli.Context) error {
@@ -188,5 +194,9 @@ func (s *shell) storeCertificate(c *cli.Context, kind string, key *ecdsa.Private
 	if err != nil {
 		return err
 	}
-	return certs.Store(c.Args().First(), kind, key, signed.Certificate, append([][]byte{signed.Authority}, signed.Also...), signed.Former)
+	dir := c.Args().First()
+	if err := certs.Store(dir, kind, key, signed.Certificate, append([][]byte{signed.Authority}, signed.Also...), signed.Former); err != nil {
+		return err
+	}
+	return s.printPath(c, dir)
 }

@@ -14,6 +14,7 @@ type (
 // Arguments and completions that several commands share.
 var (
 	vdiArg        = argument{Name: "NAME", Help: "a VDI's name", Kind: cmdline.VDI, Complete: cmdline.VDIs}
+	selectionArg  = argument{Name: "NAME", Help: "a VDI's name, or a pattern such as 'web-*'", Kind: cmdline.VDI, Complete: cmdline.VDIs, Optional: true}
 	snapshotArg   = argument{Name: "NAME", Help: "a VDI's name", Kind: cmdline.Snapshot, Complete: cmdline.Exports}
 	exportArg     = argument{Name: "NAME", Help: "a VDI; NAME:SNAP is one of its snapshots", Kind: cmdline.VDI, Complete: cmdline.Exports}
 	newArg        = argument{Name: "NEW", Help: "the new name, without spaces, / and :", Complete: cmdline.Nothing}

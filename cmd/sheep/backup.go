@@ -228,7 +228,7 @@ func (s *shell) archiveAt(ctx context.Context, c *cli.Context, to string, from *
 func (s *shell) backupDisks(ctx context.Context, st output.Style, run *archive.Run, disks []string) ([]backupRow, error) {
 	rows := []backupRow{}
 	var failed, damaged []error
-	begin, written := time.Now(), int64(0)
+	begin, written, skipped := time.Now(), int64(0), 0
 	deleted := map[string][]string{}
 	var deletions []string // lines that wait for the progress bar to end
 	run.Deleted = func(name string, rule retain.Rule, taken []time.Time) {
@@ -254,6 +254,12 @@ func (s *shell) backupDisks(ctx context.Context, st output.Style, run *archive.R
 		done, err := save()
 		bars.end()
 		if ctx.Err() != nil {
+			return
+		}
+		if errors.Is(err, archive.ErrDeleted) {
+			if skipped++; st == output.Text {
+				s.printf("%s: skipped, because %v\n", name, err)
+			}
 			return
 		}
 		row := backupRow{Name: name}
@@ -286,7 +292,7 @@ func (s *shell) backupDisks(ctx context.Context, st output.Style, run *archive.R
 		return rows, cmp.Or(err, context.Cause(ctx))
 	}
 	if st == output.Text {
-		s.printf("%d of %d VDIs backed up in %s, %s written\n", len(disks)-len(failed), len(disks), time.Since(begin).Round(time.Second), units.Human(uint64(written)))
+		s.printf("%d of %d VDIs backed up in %s, %s written\n", len(disks)-skipped-len(failed), len(disks)-skipped, time.Since(begin).Round(time.Second), units.Human(uint64(written)))
 	}
 	if err != nil {
 		failed = append(failed, err)

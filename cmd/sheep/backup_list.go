@@ -17,6 +17,9 @@ import (
 	"github.com/sheepdog-go/sheepdog/vdi/backup/archive"
 )
 
+var archivedPatternArg = argument{Name: archivedArg.Name, Help: "a VDI's name, a pattern such as 'web-*', or a folder such as vm.2/", Complete: archivedArg.Complete,
+	Optional: true}
+
 // pointRow is one backup that can be restored.
 type pointRow struct {
 	Name   string    `json:"name"`
@@ -63,7 +66,7 @@ func (s *shell) backupListCommand() *command {
 	return &command{Command: cli.Command{Name: "list", Usage: "list the backups that can be restored", Action: s.backupList,
 		Description: "The command needs no cluster. If one answers, --late also reports its VDIs that have never been backed up.", Flags: withAsk(withArchive(
 			&cli.DurationFlag{Name: "late", Usage: "list only VDIs whose newest backup is older than `TIME`, and fail if there are any or a VDI has no backup"})...)},
-		Args: []argument{archiveArg, optional(archivedArg)}, Examples: []string{"sheep backup list /mnt/backup", "sheep backup list /mnt/backup --late 2h"}}
+		Args: []argument{archiveArg, archivedPatternArg}, Examples: []string{"sheep backup list /mnt/backup", "sheep backup list /mnt/backup --late 2h"}}
 }
 
 func (s *shell) backupList(c *cli.Context) error {
@@ -113,7 +116,7 @@ func (s *shell) backupLate(c *cli.Context, d archive.Archive, folders []*archive
 		}
 		alarms = append(alarms, archive.WithRemedy(d, f, f.Broken())...)
 		// A backup from the future would keep the alarm quiet until then.
-		if p := f.Newest(m); p == nil {
+		if p := f.Newest(m); p == nil && (!retired[f] || len(f.Broken()) > 0) {
 			alarms = append(alarms, fmt.Errorf("%s has no backup", f.Name))
 		} else if !retired[f] && time.Since(p.Head.Taken).Abs() > late {
 			rows = append(rows, pointRows(f, []*archive.Point{p}, nil, "")...)
@@ -148,7 +151,7 @@ func neverBackedUp(c *cli.Context, m *state.Map, folders []*archive.Folder, late
 		return nil
 	}
 	only := c.Args().Get(1)
-	names := slices.DeleteFunc(archive.NeverBackedUp(m, folders, late), func(name string) bool { return only != "" && name != only })
+	names := slices.DeleteFunc(archive.NeverBackedUp(m, folders, late), func(name string) bool { return only != "" && !state.Selects(only, name) })
 	if len(names) == 0 {
 		return nil
 	}
@@ -193,7 +196,7 @@ func (s *shell) printPoints(st output.Style, rows []pointRow) error {
 func (s *shell) backupCheckCommand() *command {
 	return &command{Command: cli.Command{Name: "check", Usage: "read all backups and verify their checksums", Action: s.backupCheck, Flags: withArchive(
 		&cli.StringFlag{Name: "part", DefaultText: "everything", Usage: "read only part `N/M` of the data, such as 1/30; after M, N starts again at 1"}, bandwidthFlag)},
-		Args:     []argument{archiveArg, optional(archivedArg)},
+		Args:     []argument{archiveArg, archivedPatternArg},
 		Examples: []string{"sheep backup check /mnt/backup", "sheep backup check s3://backups/sheep --part 1/30 --bandwidth 10M"}}
 }
 

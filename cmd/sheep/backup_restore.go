@@ -1,6 +1,7 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -12,6 +13,7 @@ import (
 
 	"github.com/sheepdog-go/sheepdog/cluster/client"
 	"github.com/sheepdog-go/sheepdog/cluster/state"
+	"github.com/sheepdog-go/sheepdog/internal/app/cli/output"
 	"github.com/sheepdog-go/sheepdog/internal/units"
 	"github.com/sheepdog-go/sheepdog/vdi/backup"
 	"github.com/sheepdog-go/sheepdog/vdi/backup/archive"
@@ -113,6 +115,10 @@ func (s *shell) backupRestore(c *cli.Context) error {
 	}
 	if err != nil {
 		return fmt.Errorf("Failed to restore %s from %s: %w", name, dir, accessOf(c).Direct(withOlder(err)))
+	}
+	if style(c) == output.JSON {
+		row := restoredRow{Name: fresh, Result: "restored", Backup: h.Taken.UTC().Format(archive.Stamp), Time: h.Taken}
+		return cmp.Or(output.Value(s.out, row), omitted.err())
 	}
 	s.printf("Restored %s from the backup of %s taken at %s\n", fresh, name, h.Taken.Local().Format(time.DateTime))
 	return omitted.err()

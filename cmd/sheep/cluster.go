@@ -14,6 +14,7 @@ import (
 	"github.com/sheepdog-go/sheepdog/cluster/admin"
 	"github.com/sheepdog-go/sheepdog/cluster/health"
 	"github.com/sheepdog-go/sheepdog/cluster/manage"
+	"github.com/sheepdog-go/sheepdog/cluster/state"
 	"github.com/sheepdog-go/sheepdog/internal/app/cli/output"
 	"github.com/sheepdog-go/sheepdog/internal/plain"
 	"github.com/sheepdog-go/sheepdog/internal/units"
@@ -213,7 +214,7 @@ func (s *shell) clusterFormat(c *cli.Context) error {
 	case err != nil:
 		return err
 	case st.State != "unformatted" && st.State != "joining":
-		return errors.New("Failed to format the cluster: it is formatted already; " + health.StartOver)
+		return manage.Refuse(state.ErrFormatted, "", "Failed to format the cluster: it is formatted already; %s", health.StartOver)
 	case len(st.Join) > 0 && r.Copies == 1 && !r.Few: // with more copies, the node itself refuses
 		what := fmt.Sprintf("This node cannot join %s: %s. Formatting creates a new cluster without that node.", st.Join[0].Addr, st.Join[0].Fault)
 		if err := s.doubt(c, what); err != nil {
@@ -241,7 +242,10 @@ func (s *shell) clusterFormat(c *cli.Context) error {
 			fmt.Fprintf(s.err, "Warning: %s: %s\n", now.Warning, now.Next)
 		}
 	}
-	return nil
+	if style(c) != output.JSON {
+		return nil
+	}
+	return show(s, c, "The cluster is formatted, but cannot be shown", (*manage.Client).Status, nil)
 }
 
 func (s *shell) clusterUpgradeCommand() *command {

@@ -87,7 +87,10 @@ func (s *shell) vdiImportSheepdog(c *cli.Context) error {
 	err = s.withImporter(c, from, name, func(importer.Outcome) {}, func(ctx context.Context, im *importer.Importer) error {
 		return im.Disk(ctx, from.Name, from.Snapshot, name)
 	})
-	return wrapFailure("Failed to import "+c.Args().First()+" as "+name, err)
+	if err != nil {
+		return wrapFailure("Failed to import "+c.Args().First()+" as "+name, err)
+	}
+	return s.printMade(c, name, "")
 }
 
 // withImporter connects to both clusters. A disk must not have the name yet, if one is given.

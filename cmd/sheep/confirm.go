@@ -10,6 +10,7 @@ import (
 	"github.com/urfave/cli/v2"
 	"golang.org/x/sys/unix"
 
+	"github.com/sheepdog-go/sheepdog/cluster/manage"
 	"github.com/sheepdog-go/sheepdog/internal/app/cli/waiting"
 )
 
@@ -30,7 +31,7 @@ func (s *shell) confirm(c *cli.Context, lines ...string) error {
 		if s.dog && s.saysYes(c.Context) {
 			return nil
 		}
-		return &coded{exitFailed, strings.Join(lines, " ") + " Nothing was done: use -f to skip the confirmation"}
+		return unconfirmed(strings.Join(lines, " ") + " Nothing was done: use -f to skip the confirmation")
 	}
 	defer s.waits.Hold()()
 	for _, line := range lines {
@@ -40,7 +41,16 @@ func (s *shell) confirm(c *cli.Context, lines ...string) error {
 	if s.saysYes(c.Context) {
 		return nil
 	}
-	return &coded{exitFailed, "Nothing was done"}
+	return unconfirmed("Nothing was done")
+}
+
+// unconfirmed ends a command at its question.
+type unconfirmed string
+
+func (u unconfirmed) Error() string { return string(u) }
+
+func (u unconfirmed) Unwrap() []error {
+	return []error{&coded{exitFailed, string(u)}, manage.ErrUnconfirmed}
 }
 
 // answerBytesMax ends an answer that has no line break.

@@ -17,6 +17,7 @@ import (
 	"github.com/sheepdog-go/sheepdog/internal/app/cli/cmdline"
 	"github.com/sheepdog-go/sheepdog/internal/app/cli/interrupt"
 	"github.com/sheepdog-go/sheepdog/internal/app/cli/nodes"
+	"github.com/sheepdog-go/sheepdog/internal/app/cli/output"
 	"github.com/sheepdog-go/sheepdog/internal/app/cli/waiting"
 	"github.com/sheepdog-go/sheepdog/internal/version"
 )
@@ -38,12 +39,14 @@ func run(ctx context.Context, line []string, in io.Reader, out, errs io.Writer) 
 	ctx, end := context.WithCancelCause(ctx)
 	defer end(nil)
 	waits := waiting.Start(interrupt.Output(ctx, end, errs), waiting.For("this command's files, drives or servers"))
-	buffered := bufio.NewWriterSize(waits.Output(interrupt.Output(ctx, end, out)), outBytes)
+	printed := &noticed{Writer: waits.Output(interrupt.Output(ctx, end, out))}
+	buffered := bufio.NewWriterSize(printed, outBytes)
 	s := &shell{in: in, out: buffered, err: waits, stdout: out, stderr: errs, waits: waits}
 	defer s.flushLogs()
 	app := s.app(programName(line))
 	var err error
 	if !cmdline.Complete(ctx, buffered, app, line) {
+		s.json = printsJSON(cmdline.Parse(app, line[1:]))
 		err = execute(ctx, app, line)
 	}
 	waits.Stop()
@@ -59,6 +62,9 @@ func run(ctx context.Context, line []string, in io.Reader, out, errs io.Writer) 
 	if err != nil {
 		if text := errorLine(err); text != "" {
 			fmt.Fprintln(s.err, text)
+		}
+		if s.json && !printed.written { // otherwise the output already says what has failed
+			output.Value(out, failureOf(err))
 		}
 	}
 	return exitCode(err)

@@ -27,7 +27,7 @@ func (s *shell) mirrorVerifyCommand() *command {
 			&cli.StringFlag{Name: "repair-from", Usage: "repair one VDI here with the blocks of the other site, whose `ROLE` is primary or standby"},
 			&cli.StringFlag{Name: "site", DefaultText: "that of this site's `sheep mirror run`", Usage: "the other `SITE`, such as sheep://HOST"},
 			peerTokenFlag())},
-		Args:     []argument{setArg, {Name: "NAME", Help: "a VDI of the set (default: all)", Complete: cmdline.VDIs, Optional: true, Repeated: true}},
+		Args:     []argument{setArg, {Name: "NAME", Help: "a VDI of the set, or a pattern (default: all)", Complete: cmdline.VDIs, Optional: true, Repeated: true}},
 		Values:   values{"repair-from": cmdline.OneOf("primary", "standby")},
 		Examples: []string{"sheep mirror verify shop --peer-token-file site-a.token", "sheep mirror verify shop vm-data --repair-from primary"}}
 }

@@ -55,6 +55,7 @@ func (s *shell) nodeProfile(c *cli.Context) error {
 	}
 	if err != nil {
 		os.Remove(file)
+		return err
 	}
-	return err
+	return s.printPath(c, file)
 }

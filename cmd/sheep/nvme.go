@@ -31,7 +31,7 @@ func (s *shell) nvmeCommand() *command {
 			Flags: withAsk(&cli.BoolFlag{Name: "force", Aliases: []string{"f"}, Usage: "do not ask if the host is connected"}, ifMatchFlag)},
 			Args: []argument{exportArg, hostArg}, Examples: []string{"sheep nvme revoke db nqn.2026-12.com.example:host1"}},
 		{Command: cli.Command{Name: "list", Usage: "list the exports with their hosts and paths", Flags: withAsk(), Action: s.nvmeList},
-			Args: []argument{optional(vdiArg)}, Examples: []string{"sheep nvme list", "sheep nvme list db --json"}},
+			Args: []argument{selectionArg}, Examples: []string{"sheep nvme list", "sheep nvme list db --json"}},
 		{Command: cli.Command{Name: "move", Usage: "have another portal serve a VDI's I/O", Flags: withAsk(ifMatchFlag), Action: s.nvmeMove},
 			Args: []argument{vdiArg, nodeArg}, Examples: []string{"sheep nvme move db node2"}},
 		{Command: cli.Command{Name: "secret", Usage: "show or replace the secrets with which a host authenticates", Action: s.nvmeSecret, Flags: withAsk(
@@ -121,11 +121,13 @@ func (s *shell) nvmeRevoke(c *cli.Context) error {
 }
 
 func (s *shell) nvmeList(c *cli.Context) error {
-	list, err := call(s, c, "", (*manage.Client).ListExports, manage.ExportsRequest{Name: c.Args().First()})
+	sel := s.selectVDIs(c, c.Args().First())
+	list, err := call(s, c, "", (*manage.Client).ListExports, manage.ExportsRequest{Name: sel.name})
 	if err != nil {
 		return err
 	}
-	if len(list) == 0 && style(c) == output.Text {
+	list = slices.DeleteFunc(list, func(x manage.Export) bool { return !sel.has(x.VDI) })
+	if len(list) == 0 && sel.pattern == "" && style(c) == output.Text {
 		s.printf("There are no exports: `sheep nvme grant NAME HOSTNQN` creates one.\n")
 		return nil
 	}

@@ -40,6 +40,7 @@ type shell struct {
 	stderr io.Writer     // beneath err
 	waits  *waiting.Monitor
 	dog    bool              // called as dog or collie
+	json   bool              // stdout is for JSON alone
 	logs   []*logsink.Writer // beneath both streams of a service
 }
 
@@ -150,5 +151,12 @@ func terminal(stream any) bool {
 	return err == nil
 }
 
-// printf escapes its arguments, which may be text from users. See [plain.Fprintf].
-func (s *shell) printf(format string, v ...any) { plain.Fprintf(s.out, format, v...) }
+// printf escapes its arguments, which may be text from users. See [plain.Fprintf]. With --json,
+// text for people goes to stderr.
+func (s *shell) printf(format string, v ...any) {
+	if s.json {
+		plain.Fprintf(s.stderr, format, v...)
+		return
+	}
+	plain.Fprintf(s.out, format, v...)
+}

@@ -146,7 +146,11 @@ func (s *shell) tenantDelete(c *cli.Context) error {
 
 func (s *shell) tenantHostAdd(c *cli.Context) error {
 	r := manage.AddTenantHostRequest{Name: c.Args().Get(0), Host: c.Args().Get(1), NoAuth: c.Bool("no-auth")}
-	return perform(s, c, "Failed to add a host to tenant "+r.Name, (*manage.Client).AddTenantHost, r)
+	err := perform(s, c, "Failed to add a host to tenant "+r.Name, (*manage.Client).AddTenantHost, r)
+	if err != nil || style(c) != output.JSON {
+		return err
+	}
+	return output.Value(s.out, hostRow{r.Name, state.TenantHost{NQN: r.Host, NoAuth: r.NoAuth}})
 }
 
 func (s *shell) tenantHostRemove(c *cli.Context) error {
@@ -154,23 +158,25 @@ func (s *shell) tenantHostRemove(c *cli.Context) error {
 	return perform(s, c, "Failed to remove a host from tenant "+r.Name, (*manage.Client).RemoveTenantHost, r)
 }
 
+// hostRow is one line of `tenant host list`.
+type hostRow struct {
+	Tenant string `json:"tenant"`
+	state.TenantHost
+}
+
 func (s *shell) tenantHostList(c *cli.Context) error {
 	tenants, err := s.tenants(c)
 	if err != nil {
 		return err
 	}
-	type host struct {
-		Tenant string `json:"tenant"`
-		state.TenantHost
-	}
-	hosts, rows := []host{}, [][]string{}
+	hosts, rows := []hostRow{}, [][]string{}
 	for _, t := range tenants {
 		for _, h := range t.Hosts {
 			auth := "required"
 			if h.NoAuth {
 				auth = "optional"
 			}
-			hosts, rows = append(hosts, host{t.Name, h}), append(rows, []string{t.Name, auth, h.NQN})
+			hosts, rows = append(hosts, hostRow{t.Name, h}), append(rows, []string{t.Name, auth, h.NQN})
 		}
 	}
 	return s.printRows(c, hosts, rows, "Tenant", "Auth", "Host")

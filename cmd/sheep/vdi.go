@@ -141,7 +141,7 @@ func (s *shell) vdiClone(c *cli.Context) error {
 	if s.dog {
 		failure = "Failed to create VDI " + r.Name
 	}
-	return s.manage(c, failure, func(ctx context.Context, m *manage.Client) error {
+	err = s.manage(c, failure, func(ctx context.Context, m *manage.Client) error {
 		m, err := ifMatch(c, m, name)
 		if err != nil {
 			return err
@@ -161,6 +161,10 @@ func (s *shell) vdiClone(c *cli.Context) error {
 		}
 		return err
 	})
+	if err != nil {
+		return err
+	}
+	return s.printMade(c, r.Name, "")
 }
 
 func (s *shell) vdiRenameCommand() *command {

@@ -79,7 +79,10 @@ func (s *shell) vdiBackup(c *cli.Context) error {
 	if errors.Is(err, backup.ErrUnrelated) || errors.Is(err, backup.ErrAlteredBase) {
 		err = fmt.Errorf("%w. Leave out -F to back up everything", err)
 	}
-	return wrapFailure("Failed to back up "+name+":"+snap, err)
+	if err != nil || toStdout {
+		return wrapFailure("Failed to back up "+name+":"+snap, err)
+	}
+	return s.printPath(c, file)
 }
 
 // closeSource also works after ctx has ended.
@@ -166,7 +169,7 @@ func (s *shell) vdiRestore(c *cli.Context) error {
 				return fmt.Errorf("Failed to restore %s from %s: %w", name, file, accessOf(c).Direct(err))
 			}
 		}
-		return omitted.err()
+		return cmp.Or(s.printMade(c, name, ""), omitted.err())
 	})
 }
 

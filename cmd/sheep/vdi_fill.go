@@ -30,7 +30,7 @@ func (s *shell) vdiFillCommand() *command {
 		Flags: withAsk(forceFlag,
 			&cli.BoolFlag{Name: "give-up", Usage: "the source is lost: make reads of the missing data fail instead of wait"},
 			&cli.BoolFlag{Name: "zeros", Usage: "with --give-up: replace the missing data with zeros, permanently"}, ifMatchFlag)},
-		Topic: "Data in and out", Args: []argument{optional(vdiArg)}, Examples: []string{"sheep vdi fill", "sheep vdi fill vm1 --give-up"}}
+		Topic: "Data in and out", Args: []argument{selectionArg}, Examples: []string{"sheep vdi fill", "sheep vdi fill vm1 --give-up"}}
 }
 
 func (s *shell) vdiFill(c *cli.Context) error {
@@ -47,8 +47,9 @@ func (s *shell) vdiFill(c *cli.Context) error {
 	if err != nil {
 		return err
 	}
-	fills = slices.DeleteFunc(fills, func(f manage.Fill) bool { return name != "" && !slices.Contains(f.VDIs, name) })
-	if len(fills) == 0 && name != "" {
+	sel := s.selectVDIs(c, name)
+	fills = slices.DeleteFunc(fills, func(f manage.Fill) bool { return name != "" && !slices.ContainsFunc(f.VDIs, sel.has) })
+	if len(fills) == 0 && sel.name != "" {
 		if _, err := s.find(c, name, ""); err != nil {
 			return err
 		}

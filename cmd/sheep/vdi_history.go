@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"context"
 	"fmt"
-	"path"
 	"slices"
 	"strings"
 	"time"
@@ -41,6 +40,9 @@ func (s *shell) vdiSnapshot(c *cli.Context) error {
 			return err
 		}
 		list, err := m.TakeGroupSnapshot(ctx, manage.GroupSnapshotRequest{VDIs: names, Tag: c.String("snapshot"), Quiesce: c.Bool("quiesce")})
+		if err == nil && style(c) == output.JSON {
+			return output.Value(s.out, list)
+		}
 		for i := 0; i < len(list) && err == nil && c.Bool("verbose"); i++ {
 			var v *state.VDI
 			if _, v, err = m.Find(ctx, names[i], fmt.Sprint(list[i].ID)); err == nil {
@@ -199,15 +201,21 @@ func (s *shell) vdiUndelete(c *cli.Context) error {
 	if r.Snapshot == "" && c.IsSet("snapshot") || r.As == "" && c.IsSet("as") || r.ID == 0 && c.IsSet("id") {
 		return usagef("sheep vdi undelete: -s, --as and --id each need a value that is not empty or 0")
 	}
-	return perform(s, c, "Failed to undelete "+subject(r.Name, r.Snapshot), (*manage.Client).Undelete, r)
+	v, err := call(s, c, "Failed to undelete "+subject(r.Name, r.Snapshot), (*manage.Client).Undelete, r)
+	if err != nil {
+		return err
+	}
+	if r.Snapshot != "" {
+		return s.printMade(c, v.Name, cmp.Or(r.As, r.Snapshot))
+	}
+	return s.printMade(c, v.Name, "")
 }
 
 // listTrash is `vdi list --trash`. name, pattern and tag each select, unless they are empty.
 func (s *shell) listTrash(c *cli.Context, name, pattern, tag string) error {
 	tagged := func(snap manage.Snapshot) bool { return snap.Tag == tag || fmt.Sprint(snap.ID) == tag }
 	unwanted := func(it manage.TrashItem) bool {
-		matches, _ := path.Match(pattern, it.Name)
-		return pattern != "" && pattern != it.Name && !matches || tag != "" && !slices.ContainsFunc(it.Snapshots, tagged)
+		return pattern != "" && !state.Selects(pattern, it.Name) || tag != "" && !slices.ContainsFunc(it.Snapshots, tagged)
 	}
 	return s.askFor(c, listTimeout, func(ctx context.Context, a *manage.Client) error {
 		m, err := a.Family(ctx, "")

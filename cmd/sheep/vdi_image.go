@@ -15,6 +15,7 @@ import (
 	"github.com/sheepdog-go/sheepdog/cluster/manage"
 	"github.com/sheepdog-go/sheepdog/cluster/state"
 	"github.com/sheepdog-go/sheepdog/internal/app/cli/cmdline"
+	"github.com/sheepdog-go/sheepdog/vdi/backup/archive"
 	"github.com/sheepdog-go/sheepdog/vdi/image"
 	"github.com/sheepdog-go/sheepdog/vdi/sheepdog"
 	"github.com/sheepdog-go/sheepdog/vdi/staging"
@@ -66,7 +67,11 @@ func (s *shell) vdiImport(c *cli.Context) error {
 	} else if err = s.checkImport(c, name, keep); err == nil {
 		err = s.importImage(c, from, name, keep)
 	}
-	if usage, ok := err.(*coded); err == nil || ok && usage.code == exitUsage { // it names the command
+	if err == nil {
+		name, _ = archive.CutSnapshots(name)
+		return s.printMade(c, name, "")
+	}
+	if usage, ok := err.(*coded); ok && usage.code == exitUsage { // it names the command
 		return err
 	}
 	return fmt.Errorf("Failed to import %s as %s: %w", from, name, explainSource(c, accessOf(c).Direct(err), from, name))
@@ -203,7 +208,11 @@ func (s *shell) vdiExport(c *cli.Context) error {
 		}
 		return source.ToServer(ctx, to, bars.report)
 	}
-	return s.withDisk(c, what, name, snap, true, func(cluster staging.Cluster, d *client.Disk, keys client.Keys) error {
+	err = s.withDisk(c, what, name, snap, true, func(cluster staging.Cluster, d *client.Disk, keys client.Keys) error {
 		return image.WithMoment(c.Context, cluster, d, keys, export)
 	})
+	if err != nil || !file {
+		return err
+	}
+	return s.printPath(c, to)
 }

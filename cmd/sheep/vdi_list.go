@@ -6,7 +6,6 @@ import (
 	"errors"
 	"fmt"
 	"io/fs"
-	"path"
 	"slices"
 	"strings"
 	"time"
@@ -96,7 +95,7 @@ func (s *shell) listVDIs(c *cli.Context, show func(output.Style, []vdiRow) error
 		return usagef("%s: '%s' is not NAME:TAG", c.Command.HelpName, c.Args().First())
 	}
 	pattern := ""
-	if _, bad := path.Match(name, ""); bad == nil && strings.ContainsAny(name, "*?[") && !s.dog {
+	if state.IsPattern(name) && !s.dog {
 		name, pattern = "", name
 	}
 	if c.Bool("trash") {
@@ -114,25 +113,13 @@ func (s *shell) listVDIs(c *cli.Context, show func(output.Style, []vdiRow) error
 		if pattern != "" && m.Newest(pattern) != nil { // a name may have such characters
 			name, pattern = pattern, ""
 		}
-		usage := manage.Usage{}
-		if len(m.VDIs) > 0 {
-			ctx, cancel := context.WithTimeout(ctx, askTimeout)
-			defer cancel()
-			if usage, err = a.Usage(ctx, true); err != nil {
-				return err
-			}
-		}
-		footprints, err := a.FootprintsOf(ctx, m, usage)
+		all, err := measuredRows(ctx, a, m, name, style(c) != output.Raw)
 		if err != nil {
 			return err
 		}
-		var health manage.VDIHealth
-		if len(m.VDIs) > 0 && style(c) != output.Raw {
-			health = a.KnownHealth(ctx, name)
-		}
 		rows, hidden, bytes := []vdiRow{}, 0, uint64(0)
-		for _, row := range vdiRows(m, usage, footprints, health, name) {
-			if matches, _ := path.Match(pattern, row.Name); pattern != "" && !matches || !row.hasTag(tag) {
+		for _, row := range all {
+			if pattern != "" && !state.Selects(pattern, row.Name) || !row.hasTag(tag) {
 				continue
 			}
 			if row.Minutely && !c.Bool("minutely") && tag == "" {
@@ -152,6 +139,27 @@ func (s *shell) listVDIs(c *cli.Context, show func(output.Style, []vdiRow) error
 		}
 		return err
 	})
+}
+
+// measuredRows returns the rows of a map's VDIs, or of one name, with the space that they use.
+func measuredRows(ctx context.Context, a *manage.Client, m *state.Map, name string, withHealth bool) (_ []vdiRow, err error) {
+	usage := manage.Usage{}
+	if len(m.VDIs) > 0 {
+		ctx, cancel := context.WithTimeout(ctx, askTimeout)
+		defer cancel()
+		if usage, err = a.Usage(ctx, true); err != nil {
+			return nil, err
+		}
+	}
+	footprints, err := a.FootprintsOf(ctx, m, usage)
+	if err != nil {
+		return nil, err
+	}
+	var health manage.VDIHealth
+	if len(m.VDIs) > 0 && withHealth {
+		health = a.KnownHealth(ctx, name)
+	}
+	return vdiRows(m, usage, footprints, health, name), nil
 }
 
 // printNew prints a VDI that was just created, as an element of `vdi list --json`.

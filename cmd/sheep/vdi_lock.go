@@ -16,7 +16,7 @@ import (
 func (s *shell) vdiLockCommand() *command {
 	return &command{Command: cli.Command{Name: "lock", Usage: "list and break the locks of clients"}, Topic: "Writers", Below: []*command{
 		{Command: cli.Command{Name: "list", Usage: "list the clients that have a VDI or a snapshot open", Flags: withAsk(), Action: s.lockList},
-			Args: []argument{optional(vdiArg)}, Examples: []string{"sheep vdi lock list"}},
+			Args: []argument{selectionArg}, Examples: []string{"sheep vdi lock list"}},
 		{Command: cli.Command{Name: "unlock", Usage: "break the lock on a VDI; its client gets I/O errors", Flags: withAsk(forceFlag, ifMatchFlag), Action: s.lockUnlock},
 			Args: []argument{vdiArg}, Examples: []string{"sheep vdi lock unlock vm1"}},
 	}}
@@ -28,10 +28,11 @@ func (s *shell) lockList(c *cli.Context) error {
 		return err
 	}
 	if name, tag, _ := strings.Cut(c.Args().First(), ":"); c.NArg() > 0 {
+		sel := s.selectVDIs(c, name)
 		locks = slices.DeleteFunc(locks, func(l manage.Lock) bool {
-			return l.Name != name || tag != "" && l.Tag != tag && fmt.Sprint(l.ID) != tag
+			return name == "" || !sel.has(l.Name) || tag != "" && l.Tag != tag && fmt.Sprint(l.ID) != tag
 		})
-		if len(locks) == 0 { // a mistyped name must not look unused
+		if len(locks) == 0 && sel.pattern == "" { // a mistyped name must not look unused
 			if _, err := s.find(c, name, tag); err != nil {
 				return err
 			}

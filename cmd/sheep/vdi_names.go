@@ -40,6 +40,25 @@ func (s *shell) resolveAt(c *cli.Context, name string) string {
 	return name
 }
 
+// selection is what an argument of a listing selects: one VDI, those that match a pattern, or all.
+type selection struct{ name, pattern string }
+
+// selectVDIs reads such an argument. A VDI that has a pattern as its name is selected alone.
+func (s *shell) selectVDIs(c *cli.Context, arg string) selection {
+	if !state.IsPattern(arg) || s.dog {
+		return selection{name: arg}
+	}
+	m, _ := request(s, c, "", func(m *manage.Client, ctx context.Context) (*state.Map, error) { return m.Family(ctx, arg) })
+	if m != nil && m.Newest(arg) != nil {
+		return selection{name: arg}
+	}
+	return selection{pattern: arg}
+}
+
+func (sel selection) has(name string) bool {
+	return (sel.name == "" || sel.name == name) && (sel.pattern == "" || state.Selects(sel.pattern, name))
+}
+
 // eventsMax is the most events that a node returns.
 const eventsMax = 100_000
 
@@ -122,6 +141,9 @@ func whereIs(m *state.Map, name, tag string) string {
 	}
 	if snapshot := cmdline.ResolveAt(m, name); snapshot != name && tag == "" {
 		return "; a VDI may have had this name, so for the snapshot write " + state.Quote(snapshot)
+	}
+	if state.IsPattern(name) && m.Newest(name) == nil {
+		return "; this command takes no pattern: " + backup.Suggest("vdi list", []string{name}) + " shows the names"
 	}
 	var known []string
 	if m.Newest(name) == nil {

@@ -1,6 +1,7 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"math"
@@ -21,16 +22,22 @@ func (s *shell) vdiTopCommand() *command {
 		Description: "The figures are means over the last six seconds.", Flags: withAsk(
 			&cli.StringFlag{Name: "sort", Value: "requests", Usage: "order them by this `KEY`: requests, bytes or latency"},
 			&cli.IntFlag{Name: "limit", Aliases: []string{"n"}, Value: 20, Usage: "show at most `N` VDIs; 0 shows all"})},
-		Topic: "Basics", Args: []argument{optional(vdiArg)}, Values: values{"sort": cmdline.OneOf("requests", "bytes", "latency")},
+		Topic: "Basics", Args: []argument{selectionArg}, Values: values{"sort": cmdline.OneOf("requests", "bytes", "latency")},
 		Examples: []string{"sheep vdi top", "sheep vdi top --sort latency -n 5", "sheep vdi top vm1 --json"}}
 }
 
 func (s *shell) vdiTop(c *cli.Context) error {
-	r := manage.TopRequest{VDI: c.Args().First(), Sort: c.String("sort"), Limit: c.Int("limit")}
+	sel, limit := s.selectVDIs(c, c.Args().First()), c.Int("limit")
+	r := manage.TopRequest{VDI: sel.name, Sort: c.String("sort"), Limit: limit}
+	if sel.pattern != "" && limit > 0 { // it counts only the VDIs that match
+		r.Limit = 0
+	}
 	list, err := request(s, c, "Failed to list the busiest VDIs", func(m *manage.Client, ctx context.Context) ([]manage.BusyVDI, error) { return m.Top(ctx, r) })
 	if err != nil {
 		return err
 	}
+	list = slices.DeleteFunc(list, func(v manage.BusyVDI) bool { return !sel.has(v.Name) })
+	list = list[:min(len(list), cmp.Or(limit, len(list)))]
 	if len(list) == 0 && style(c) == output.Text {
 		s.printf("There were no requests in the last seconds.\n")
 		return nil

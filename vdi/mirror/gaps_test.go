@@ -4,6 +4,7 @@ import (
 	"errors"
 	"fmt"
 	"strings"
+	"sync/atomic"
 	"testing"
 
 	"github.com/sheepdog-go/sheepdog/cluster/health"
@@ -105,4 +106,56 @@ func TestPlannedMoveToCopiesThatDiffer(t *testing.T) {
 			})
 		})
 	}
+}
+
+func TestDeletedVDIFailsNoRoundAndNoComparison(t *testing.T) {
+	small(t, func(a, b *site) {
+		a.create("stays", object)
+		for i, purge := range []bool{false, true} {
+			remove := func(name string) {
+				a.do(state.Command{DeleteVDI: &state.DeleteVDI{Name: name, Snapshots: a.m().Index, Purge: purge}})
+			}
+			sent, waiting, compared := fmt.Sprint("sent", i), fmt.Sprint("waiting", i), fmt.Sprint("x", i)
+			for _, name := range []string{sent, waiting, compared} {
+				a.create(name, object)
+			}
+			b.pull(mirror.Updated)
+			for _, name := range []string{"stays", sent, waiting} {
+				a.write(name, 0, noise(byte(i), 1<<20))
+			}
+			var deleted atomic.Bool
+			b.line.on(func() error {
+				if len(a.w.Map().Snapshots(waiting)) > 0 && len(b.w.Map().MirrorStaging(set)) > 0 && deleted.CompareAndSwap(false, true) {
+					remove(sent)
+					remove(waiting)
+				}
+				return nil
+			})
+			if b.pull(mirror.Updated); !deleted.Load() {
+				a.Fatal("nothing was deleted during the round")
+			}
+			b.equal("stays")
+			b.try()
+
+			for _, at := range []*site{a, b} {
+				name := compared
+				if at == b {
+					name += "b"
+					a.create(name, object)
+					b.pull(mirror.Updated)
+				}
+				v := at.service()
+				v.Progress = func(string, uint64, uint64) {
+					if a.m().Working(name) != nil {
+						remove(name)
+					}
+				}
+				list, err := v.Verify(v.ctx, set, nil)
+				if v.kill(); err != nil || len(list) != 1 || list[0].VDI != "stays" || list[0].Uncopied {
+					a.Errorf("at the standby: %v; compared %+v: %v", at == b, list, err)
+				}
+			}
+			b.try()
+		}
+	})
 }

@@ -56,8 +56,9 @@ func (b *Blanks) count(d manage.Digest) {
 
 var errNoCommonRound = errors.New("the two sites have no round of it in common: wait for the next round")
 
-// Verify compares VDIs of a set with the other site; without names, all of them. It works at either
-// site, and records the outcome at this one. After an error, the list has the VDIs before it.
+// Verify compares the VDIs of a set that names or patterns select with the other site; without any,
+// all of them. It works at either site, and records the outcome at this one. It skips a VDI that
+// leaves the set meanwhile, unless that is named. After an error, the list has the VDIs before it.
 func (s *Service) Verify(ctx context.Context, set string, names []string) (list []Comparison, err error) {
 	m, members, err := s.comparable(ctx, set, names)
 	if err != nil {
@@ -67,7 +68,10 @@ func (s *Service) Verify(ctx context.Context, set string, names []string) (list 
 	for _, v := range members {
 		c := &comparer{Service: s, set: set, id: v.MirrorID}
 		found, failed := c.all(ctx, v)
+		skippable := found.Different == 0 && !slices.Contains(names, v.Name)
 		switch {
+		case failed != nil && skippable && c.hasLeft(ctx, failed):
+			continue
 		case errors.Is(failed, errNoCommonRound):
 			found.Uncopied = true
 		case failed != nil:
@@ -85,7 +89,7 @@ func (s *Service) Verify(ctx context.Context, set string, names []string) (list 
 	}
 	if here := m.MirrorSet(set); err == nil && !here.Sends() {
 		for _, name := range m.Joiners(here) {
-			if len(names) == 0 || slices.Contains(names, name) {
+			if selects(names, name) {
 				list = append(list, Comparison{VDI: name, Uncopied: true})
 			}
 		}
@@ -127,11 +131,17 @@ func (s *Service) comparable(ctx context.Context, name string, names []string) (
 		return nil, nil, errors.New("this site has no complete copy of the set yet: wait for its first round")
 	}
 	for _, want := range names {
-		if !slices.Contains(m.Joiners(set), want) && !slices.ContainsFunc(members, func(v *state.VDI) bool { return v.Name == want }) {
+		joins := slices.ContainsFunc(m.Joiners(set), func(name string) bool { return state.Selects(want, name) })
+		if !joins && !slices.ContainsFunc(members, func(v *state.VDI) bool { return state.Selects(want, v.Name) }) {
 			return nil, nil, manage.Refuse(fs.ErrNotExist, "", "mirror set %s has no VDI %.255s", name, want)
 		}
 	}
-	return m, slices.DeleteFunc(members, func(v *state.VDI) bool { return len(names) > 0 && !slices.Contains(names, v.Name) }), nil
+	return m, slices.DeleteFunc(members, func(v *state.VDI) bool { return !selects(names, v.Name) }), nil
+}
+
+// selects reports whether names or patterns select a VDI. None select all.
+func selects(patterns []string, name string) bool {
+	return len(patterns) == 0 || slices.ContainsFunc(patterns, func(p string) bool { return state.Selects(p, name) })
 }
 
 // comparer works on one VDI.
@@ -146,6 +156,22 @@ func (c *comparer) all(ctx context.Context, v *state.VDI) (Comparison, error) {
 	c.found = Comparison{VDI: v.Name, Size: v.Size}
 	err := c.compare(ctx, manage.ByteRange{Length: wholeBlocks(v.Size)}, 0)
 	return c.found, err
+}
+
+// hasLeft reports whether a comparison has failed because its VDI is no longer mirrored. A standby
+// hears of that only with its next round, so it also asks the other site.
+func (c *comparer) hasLeft(ctx context.Context, failed error) bool {
+	m := staging.Newest(ctx, c.Client)
+	v := m.Member(c.set, c.id)
+	if v == nil || m.MirrorOf(v).HasLeft(v) {
+		return true
+	}
+	if !errors.Is(failed, errNoCommonRound) {
+		return false
+	}
+	other, err := c.There.mirrors(ctx)
+	i := slices.IndexFunc(other.Sets, func(st manage.MirrorStatus) bool { return st.Name == c.set && st.Sends() })
+	return err == nil && i >= 0 && !slices.Contains(other.Sets[i].VDIs, v.Name)
 }
 
 // compare adds the differences in a range to c.found. step is an index of pieceSizes.

@@ -3,8 +3,10 @@ package archive
 import (
 	"context"
 	"io"
+	"slices"
 	"time"
 
+	"github.com/sheepdog-go/sheepdog/cluster/state"
 	"github.com/sheepdog-go/sheepdog/vdi/backup"
 )
 
@@ -45,14 +47,18 @@ type Notes interface {
 	DeleteNote(ctx context.Context, name string) error
 }
 
-// Find returns the folders of the VDIs that are called name, or else of those that once were. A
-// name that ends with a slash means the folder with that key. "" means all.
+// Find returns the folders of the VDIs that are called name, or else of those that once were, or
+// else of those that it matches as a pattern. A name that ends with a slash means the folder with
+// that key. "" means all.
 func Find(a Source, name string) ([]*Folder, error) {
 	all, err := a.Folders()
 	if list := called(all, name); len(list) > 0 || err != nil {
 		return list, err
 	}
-	return formerly(all, name), nil
+	if list := formerly(all, name); len(list) > 0 || !state.IsPattern(name) {
+		return list, nil
+	}
+	return slices.DeleteFunc(called(all, ""), func(f *Folder) bool { return !state.Selects(name, f.Name) }), nil
 }
 
 // Choose returns the newest backup of a VDI that is no later than at. name is as for Find. If that

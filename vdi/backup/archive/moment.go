@@ -199,3 +199,19 @@ func sameCopy(m *state.Map, was *state.VDI) bool {
 }
 
 var errReplaced = errors.New("it was renamed, rolled back or deleted during the run")
+
+// ErrDeleted says that a VDI needs no backup, because it was deleted during the run.
+var ErrDeleted = errors.New("it was deleted during the run")
+
+// deleted reports whether a later map lacks the job's VDI under any name. A rollback gives a VDI
+// another identity, but leaves it its snapshots.
+func (j *job) deleted(m *state.Map) bool {
+	if j.work == nil || m.Find(j.work.Ref()) != nil || sameCopy(m, j.work) {
+		return false
+	}
+	rolledBack := m.Working(j.Name) != nil && m.LastRollback(j.Name) != nil
+	return !rolledBack && !slices.ContainsFunc(m.VDIs, func(v *state.VDI) bool {
+		own := m.MayContinue(v, j.work.Ref()) || slices.ContainsFunc(j.snaps, func(s *state.VDI) bool { return s.Vid == v.Vid && s.Gen == v.Gen })
+		return own && v.State == state.Frozen && !m.Outlived(v)
+	})
+}

@@ -2,7 +2,6 @@ package archive
 
 import (
 	"cmp"
-	"path"
 	"slices"
 
 	"github.com/sheepdog-go/sheepdog/cluster/state"
@@ -44,7 +43,7 @@ func newFilter(patterns []string) filter { return filter{patterns, make([]bool, 
 func (f filter) matches(name string) bool {
 	found := len(f.patterns) == 0
 	for i, p := range f.patterns {
-		if ok, _ := path.Match(p, name); ok || p == name {
+		if state.Selects(p, name) {
 			found, f.used[i] = true, true
 		}
 	}

@@ -142,6 +142,13 @@ func Retired(ctx context.Context, a Notes, folders []*Folder, m *state.Map) (map
 			}
 		}
 	}
+	// A VDI may be deleted before its first backup. Its folder does not say which cluster had it.
+	alone := m != nil && m.Access.Viewer == "" && len(byCluster) == 1 && byCluster[backup.ClusterOf(m.Cluster)] != nil
+	for _, f := range folders {
+		if alone && f.waiting && len(f.heads)+len(f.lost) == 0 {
+			retired[f] = m.Working(f.Name) == nil
+		}
+	}
 	if m != nil && len(byCluster) > 1 { // other clusters' folders of VDIs that this one has backed up since
 		k, here := newForks(folders, catalogs, Latest), backup.ClusterOf(m.Cluster)
 		for f := range retired {

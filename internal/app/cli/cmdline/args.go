@@ -4,6 +4,7 @@ import (
 	"context"
 	"flag"
 	"slices"
+	"strconv"
 	"strings"
 	"unicode"
 
@@ -23,6 +24,7 @@ type Line struct {
 	Values  map[string]string // of the flags that have one, by their long names
 	Pending cli.Flag          // the flag that ends the line and lacks its value
 	Dashed  bool              // a "--" or ExecFlag has ended the flags
+	JSON    bool              // it has --json
 
 	flags []string
 	help  bool
@@ -78,6 +80,10 @@ func (l *Line) addFlag(known []cli.Flag, word string) {
 	name, value, assigned := strings.Cut(strings.TrimLeft(word, "-"), "=")
 	switch f := lookup(known, name); {
 	case !takesValue(f):
+		if name == "json" {
+			given, _ := strconv.ParseBool(value)
+			l.JSON = given || !assigned
+		}
 		l.help = l.help || (f == nil || f == cli.HelpFlag) && !assigned && slices.Contains(cli.HelpFlag.Names(), name)
 	case assigned:
 		l.Values[f.Names()[0]] = value
