@@ -52,7 +52,8 @@ func (b *Backend) CheckNamesake(ctx context.Context, target string) error {
 	renamed, tag := SplitName(b.Current())
 	_, deleted := state.CutOutlived(renamed)
 	chosen := snap == "" && tag != "" // a time has chosen that snapshot
-	if b.o.Only == "" || b.o.Identity != 0 || renamed == name || deleted || chosen {
+	byName := b.o.Only != "" && b.o.Identity == 0 && !chosen
+	if !byName || renamed == name || deleted {
 		return nil
 	}
 	other, m, _ := b.c.Lookup(ctx, name, snap)

@@ -47,7 +47,8 @@ func (m *Map) formerHolders(name string) (list []*VDI) {
 	}
 	for _, v := range m.VDIs {
 		sent := v.MirrorID != "" && v.State <= Closing && !m.Standby(v)
-		if sent && v.Name != name && TenantOf(v.Name) == TenantOf(name) && slices.Contains(formerNames(v.Attributes), name) {
+		sibling := v.Name != name && TenantOf(v.Name) == TenantOf(name)
+		if sent && sibling && slices.Contains(formerNames(v.Attributes), name) {
 			list = append(list, v)
 		}
 	}
