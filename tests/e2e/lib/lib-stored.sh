@@ -185,7 +185,7 @@ begin_restart() {
 # The server dies first, so that its session is stored.
 end_killed() { kill -9 "$server" && node_vanish 1 2 3; }
 end_stopped() { kill -9 "$server" && kill "${node_pid[1]}" "${node_pid[2]}" "${node_pid[3]}" && all_end; }
-end_shut_down() { kill -9 "$server" && on 1 cluster shutdown -f && all_end; }
+end_shut_down() { kill -9 "$server" && on 1 cluster shutdown && all_end; }
 end_degraded() { node_vanish 3 && write_to vm && write_to pair && kill -9 "$server" && node_vanish 1 2; }
 all_end() { wait_until 60 eval 'gone "${node_pid[1]}" && gone "${node_pid[2]}" && gone "${node_pid[3]}"'; }
 
@@ -199,7 +199,11 @@ start() { for n; do node_start "$n"; done; }
 all_equal() {
   local name names=("${@:2}") status=0
   [ $# -gt 1 ] || mapfile -t names < <(ls "$expected")
-  for name in "${names[@]}"; do SHEEP_KEY_FILE=$row/key "$1" "$name" | cmp - "$expected/$name" || status=1; done
+  for name in "${names[@]}"; do
+    SHEEP_KEY_FILE=$row/key "$1" "$name" | cmp - "$expected/$name" && continue
+    echo "$name is wrong"
+    status=1
+  done
   return $status
 }
 online() { if [[ $1 == *:* ]]; then on 1 vdi read "${1%:*}" -s "${1#*:}"; else on 1 vdi read "$1"; fi; }
@@ -257,6 +261,8 @@ open_rescue() {
   needs "the survivor advises the rescue" wait_until 60 eval 'on 1 cluster info | grep "sheep cluster rescue"'
   CLI_LIMIT=180 needs "it is rescued" on 1 cluster rescue -f
   raise_level --force
+  # Until then a read would take a snapshot, for which one copy is too few.
+  needs "the dead clients' sessions end" wait_until 90 omits 'at-server|at-node' on 1 vdi lock list -r
   shows "it has the VDIs with three copies" all_equal online vm vm:monday vm:tuesday clone at-server at-node
   needs "resyncs get their speed back" speed 100M
   for n in 2 3; do
