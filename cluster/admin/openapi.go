@@ -48,11 +48,6 @@ func (rt *route) describe(r *openapi3.Reflector) error {
 	if rt.in != nil {
 		op.AddReqStructure(rt.in, openapi.WithContentType("application/json"))
 	}
-	if _, ok := rt.out.(manage.VDI); ok {
-		op.AddRespStructure(new(struct {
-			ETag string `header:"ETag" description:"the field etag, in quotes"`
-		}), openapi.WithHTTPStatus(http.StatusOK))
-	}
 	op.AddRespStructure(rt.out, openapi.WithHTTPStatus(http.StatusOK), openapi.WithContentType(cmp.Or(rt.media, "application/json")))
 	op.AddRespStructure(Error{}, func(u *openapi.ContentUnit) { u.IsDefault, u.Description = true, "The request failed" })
 	if rt.conditional {
@@ -60,12 +55,24 @@ func (rt *route) describe(r *openapi3.Reflector) error {
 			u.HTTPStatus, u.Description = http.StatusPreconditionFailed, "If-Match does not hold, and nothing was changed; the code is changed"
 		})
 	}
-	return r.AddOperation(op)
+	if err := r.AddOperation(op); err != nil {
+		return err
+	}
+	if _, ok := rt.out.(manage.VDI); ok {
+		etag := &openapi3.Header{Description: new("The field etag, in quotes"), Schema: textSchema()}
+		answer := op.(openapi3.OperationExposer).Operation().Responses.MapOfResponseOrRefValues["200"]
+		answer.Response.WithHeadersItem("ETag", openapi3.HeaderOrRef{Header: etag})
+	}
+	return nil
+}
+
+func textSchema() *openapi3.SchemaOrRef {
+	return &openapi3.SchemaOrRef{Schema: new(openapi3.Schema).WithType(openapi3.SchemaTypeString)}
 }
 
 // parameters are the wildcards of the path, the route's query and its precondition.
 func (rt *route) parameters(path string) (list []openapi3.ParameterOrRef) {
-	text := &openapi3.SchemaOrRef{Schema: new(openapi3.Schema).WithType(openapi3.SchemaTypeString)}
+	text := textSchema()
 	for part := range strings.SplitSeq(path, "/") {
 		if name := strings.Trim(part, "{}"); name != part {
 			list = append(list, openapi3.Parameter{Name: name, In: openapi3.ParameterInPath, Required: new(true), Schema: text}.ToParameterOrRef())

@@ -42,6 +42,7 @@ func (s *Server) vdiRoutes() []route {
 		operation(s, "POST /v1/vdis/{name}/snapshots", "takeSnapshot", client, "Take a snapshot", m.TakeSnapshot, lenient),
 		operation(s, "POST /v1/snapshots", "takeGroupSnapshot", client, "Take snapshots of several VDIs at the same moment", m.TakeGroupSnapshot),
 		operation(s, "DELETE /v1/vdis/{name}/snapshots/{snapshot}", "deleteSnapshot", operator, "Delete a snapshot, by its tag or number", m.DeleteVDI, lenient, asksForTrash, forTenants),
+		operation(s, "POST /v1/vdis/{name}/snapshots/{snapshot}/settings", "configureSnapshot", operator, "Protect a snapshot, or end that", m.ConfigureVDI, forTenants),
 		operation(s, "POST /v1/vdis/{name}/snapshots/{snapshot}/rollback", "rollBack", operator, "Roll a VDI back to a snapshot", m.RollBack, lenient, forTenants),
 		operation(s, "POST /v1/vdis/{name}/undo-rollback", "undoRollback", operator, "Undo the last rollback", m.UndoRollback, forTenants),
 		operation(s, "POST /v1/rollback", "rollBackGroup", operator, "Roll several VDIs back, all or none, to a time or a snapshot", m.RollBackGroup, forTenants),

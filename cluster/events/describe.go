@@ -81,6 +81,12 @@ func (d *description) command(c *state.Command, kind state.CommandKind) {
 		d.vdi(c.AlterCopy.Name, "began to change its layout")
 	case c.SetShared != nil:
 		d.vdi(c.SetShared.Name, "changed whether several clients may write it")
+	case c.SetVDI != nil && c.SetVDI.Snap != "":
+		word := "no longer protected"
+		if c.SetVDI.Settings[state.ProtectedSetting] == "true" {
+			word = "protected"
+		}
+		d.add(Change, c.SetVDI.Name, "Snapshot %s:%s is %s", c.SetVDI.Name, c.SetVDI.Snap, word)
 	case c.SetVDI != nil && len(c.SetVDI.Settings) > 0: // attributes may be private
 		d.vdi(c.SetVDI.Name, "changed its settings: %s", strings.Join(slices.Sorted(maps.Keys(c.SetVDI.Settings)), ", "))
 	case c.CloseVDI != nil && c.CloseVDI.ByRule == 0:

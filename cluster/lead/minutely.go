@@ -198,7 +198,7 @@ func expiredMinutely(m *state.Map, ruled []*state.VDI) (list []state.VidGen) {
 		keep := retain.Minutely(v.Settings[state.SnapshotsSetting])
 		own := slices.DeleteFunc(m.Snapshots(v.Name), func(s *state.VDI) bool { return !s.Minutely })
 		for _, s := range own[:max(0, len(own)-keep)] {
-			if m.ExportOf(s) == nil {
+			if m.ExportOf(s) == nil && !s.Protected() {
 				list = append(list, state.VidGen{Vid: s.Vid, Gen: s.Gen})
 			}
 		}

@@ -100,7 +100,9 @@ func rulesDue(m *state.Map, ruled []*state.VDI, now time.Time, waits func(*state
 		}
 		own, times := ownSnapshots(m, v.Name)
 		for i, keep := range rule.Keep(now, times) {
-			if s := own[i]; !keep && i < len(own)-1 && m.ExportOf(s) == nil {
+			s := own[i]
+			stays := keep || s.Protected() || m.ExportOf(s) != nil
+			if !stays && i < len(own)-1 {
 				cmd := &state.Command{DeleteVDI: &state.DeleteVDI{Name: s.Name, Snap: fmt.Sprint(s.SnapID), ByRule: s.Gen}}
 				list = append(list, due{fmt.Sprintf("end of snapshot %06x", s.Vid), cmd})
 			}

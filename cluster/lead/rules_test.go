@@ -156,6 +156,23 @@ func TestRuleMeetsOthers(t *testing.T) {
 	}
 }
 
+func TestRulesSkipProtectedSnapshots(t *testing.T) {
+	d := newDirectory(t)
+	d.must(state.Command{Raise: &state.Raise{Level: 12, Members: []state.Member{{Node: 0, Inc: 1}}}})
+	d.set("1 hourly")
+	for _, protected := range []string{"true", "true", "true", "false"} {
+		for _, x := range d.follow() {
+			d.must(*x.cmd)
+		}
+		d.freeze("a")
+		d.must(state.Command{SetVDI: &state.SetVDI{Name: "a", Snap: "1", Settings: map[string]string{state.ProtectedSetting: protected}}})
+		d.now = d.now.Add(time.Hour)
+	}
+	if first := d.follow()[0].cmd.DeleteVDI; first == nil || first.Snap != "1" {
+		t.Errorf("after the end of its protection, the rule deletes %+v", first)
+	}
+}
+
 // TestManyRules: many disks are due at once, and only some begin.
 func TestManyRules(t *testing.T) {
 	d := newDirectory(t)

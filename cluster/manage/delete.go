@@ -69,6 +69,9 @@ func (m *Manager) DeleteVDI(ctx context.Context, r DeleteRequest) (Deletion, err
 		}
 	}
 	if all {
+		if i := slices.IndexFunc(snaps, (*state.VDI).Protected); i >= 0 {
+			return Deletion{}, snaps[i].CheckUnprotected()
+		}
 		cmd.Snapshots, remains.Text = now.Index, clonesOf(now, snaps)+readersOf(now, snaps...)+remains.Text
 	}
 	cmd.Force = r.Resend && v != nil && now.MirrorKeeps(v)

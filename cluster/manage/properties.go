@@ -12,9 +12,10 @@ import (
 	"github.com/sheepdog-go/sheepdog/cluster/state"
 )
 
-// SettingsRequest changes some settings of a VDI.
+// SettingsRequest changes some settings of a VDI, or the setting protected of a snapshot.
 type SettingsRequest struct {
 	Name     string            `path:"name" json:"-"`
+	Snapshot string            `path:"snapshot" json:"-"` // a tag or a number; "": the VDI
 	Settings map[string]string `json:"settings" required:"true" description:"by key; an empty value removes a setting"`
 }
 
@@ -23,7 +24,7 @@ func (m *Manager) ConfigureVDI(ctx context.Context, r SettingsRequest) (VDI, err
 	if len(r.Settings) == 0 {
 		return VDI{}, Malformed("name at least one setting")
 	}
-	cmd := state.Command{SetVDI: &state.SetVDI{Name: r.Name, Settings: maps.Clone(r.Settings)}}
+	cmd := state.Command{SetVDI: &state.SetVDI{Name: r.Name, Snap: r.Snapshot, Settings: maps.Clone(r.Settings)}}
 	Normalize(&cmd)
 	for key, value := range cmd.SetVDI.Settings {
 		if _, err := state.ParseDiskSetting(key, value); err != nil {
@@ -31,7 +32,7 @@ func (m *Manager) ConfigureVDI(ctx context.Context, r SettingsRequest) (VDI, err
 		}
 	}
 	rule := cmd.SetVDI.Settings[state.SnapshotsSetting]
-	if rule == "" {
+	if rule == "" || r.Snapshot != "" {
 		return m.changeVDI(ctx, nil, r.Name, cmd)
 	}
 	return Decide(ctx, m, []string{r.Name}, func(m *Manager, now *state.Map) (VDI, error) {
@@ -51,7 +52,7 @@ func (m *Manager) confirmShorterRule(now *state.Map, name, rule string) error {
 	}
 	was, _ := retain.ParseSchedule(v.Settings[state.SnapshotsSetting])
 	own := slices.DeleteFunc(now.Snapshots(name), func(s *state.VDI) bool { return !s.ByRule || s.Minutely })
-	expired := slices.DeleteFunc(expiredBy(was.Rule, next.Rule, own), func(s *state.VDI) bool { return now.ExportOf(s) != nil })
+	expired := slices.DeleteFunc(expiredBy(was.Rule, next.Rule, own), func(s *state.VDI) bool { return now.ExportOf(s) != nil || s.Protected() })
 	if len(expired) == 0 {
 		return nil
 	}

@@ -75,6 +75,8 @@ type Snapshot struct {
 	Quiesced bool `json:"quiesced,omitempty" description:"its guest was frozen while it was taken"`
 	Minutely bool `json:"minutely,omitempty" description:"a rule took it as a minutely one"`
 	Altered  bool `json:"altered,omitempty" description:"a forced recovery, a rescue or an abandoned fill may have changed its content"`
+
+	Protected bool `json:"protected,omitempty" description:"it cannot be deleted"`
 }
 
 // VDIsOf lists the VDIs of m by name. usage may be nil.
@@ -86,7 +88,7 @@ func VDIsOf(m *state.Map, usage Usage) []VDI {
 			list = append(list, VDI{Name: v.Name, UID: m.UID(v.Name), ETag: m.ETag(v.Name), From: sourceOf(m, v), Writers: []string{}, Snapshots: []Snapshot{}})
 		}
 		d := &list[len(list)-1]
-		d.Size, d.Settings, d.Deleted = v.Size, v.Settings, m.Outlived(v)
+		d.Size, d.Deleted = v.Size, m.Outlived(v)
 		d.Copies, d.NextCopies, d.Encryption, d.MultiWriter = m.CopiesOf(v), NextCopies(m, v), EncryptionOf(v), v.Shared
 		d.LastBackup, d.Class, d.NextClass = v.LastBackup, m.ClassOf(v), NextClass(m, v)
 		d.Encoding, d.NextEncoding, d.FromCopies = EncodingOf(m.Pool(v.Pool).Code), NextEncoding(m, v), FromCopies(m, v)
@@ -103,7 +105,7 @@ func VDIsOf(m *state.Map, usage Usage) []VDI {
 			continue
 		}
 		d.Vid, d.Attributes, d.Handover = fmt.Sprintf("%06x", v.Vid), AttributesOf(v), HandoverOf(m, v)
-		d.Standby, d.Ceilings = m.Standby(v), v.Ceilings
+		d.Standby, d.Settings, d.Ceilings = m.Standby(v), v.Settings, v.Ceilings
 		for _, s := range m.SessionsOf(v.Vid) {
 			d.Writers = append(d.Writers, s.Owner)
 		}
@@ -114,7 +116,7 @@ func VDIsOf(m *state.Map, usage Usage) []VDI {
 // SnapshotOf describes a snapshot of the cluster map.
 func SnapshotOf(v *state.VDI) Snapshot {
 	return Snapshot{ID: v.SnapID, Tag: v.Tag, Export: v.Address(), Size: v.Size, Taken: v.Frozen, Quiesced: v.Quiesced, Minutely: v.Minutely,
-		Altered: rewind.IsAltered(v)}
+		Altered: rewind.IsAltered(v), Protected: v.Protected()}
 }
 
 // sourceOf names the nearest living snapshot of another VDI beneath v; "": there is none.

@@ -50,6 +50,8 @@ type edit struct {
 	res    Result
 	tenant *Tenant // whose user proposed the command; nil: none
 
+	protected *Error // the command has deleted a protected snapshot, and must be refused
+
 	ownGroups, ownNodes bool  // the slices are e.m's own already
 	vdisOwned           bool  // and VDIs
 	nodesMoved          bool  // who is in service changed: a new epoch
@@ -81,6 +83,9 @@ func (e *edit) run(c *Command) *Error {
 	}
 	if err := r.apply(e, args); err != nil {
 		return e.old.blameRound(err)
+	}
+	if e.protected != nil {
+		return e.protected
 	}
 	if !r.Routine { // such a command only prepares the change
 		e.spendETags(c)

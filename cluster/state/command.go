@@ -313,7 +313,9 @@ type RestoreVDI struct {
 
 // SetVDI changes settings and attributes of a disk, kept in its working VDI.
 type SetVDI struct {
-	Name     string
+	Name string
+	// Snap is the tag or number of a snapshot whose setting protected is meant.
+	Snap     string            `json:",omitempty" level:"12"`
 	Settings map[string]string `json:",omitempty"` // by key; "" takes a setting away
 
 	Attributes []Attribute `json:",omitempty"`

@@ -13,7 +13,8 @@ import (
 
 // A disk has settings, which the product knows, and attributes, which mean something to its users
 // alone. Both belong to the disk: its working VDI has them. So they stay when a snapshot is taken,
-// and when the disk is rolled back or renamed. Snapshots and clones have none.
+// and when the disk is rolled back or renamed. Clones begin with none, and a snapshot can only be
+// protected.
 
 // DiskSetting is a setting that a disk may have.
 type DiskSetting struct {
@@ -52,7 +53,7 @@ var DiskSettings = []DiskSetting{
 	{Key: SnapshotsSetting, Parse: parseSchedule, tenant: byGrant, preset: true,
 		Help: "automatic snapshots and their retention, such as '120 minutely, 24 hourly, 7 daily'"},
 	{Key: ProtectedSetting, Parse: parseProtected, level: 3, tenant: byGrant,
-		Help: "true: the VDI cannot be deleted or rolled back until this is set to false"},
+		Help: "true: the VDI cannot be deleted or rolled back until this is set to false; protect its snapshots one by one, as NAME:TAG"},
 	{Key: BackupSetting, Parse: parseBackup, level: 3, site: true, tenant: byGrant, preset: true,
 		Help: "false: `sheep backup run` skips the VDI unless it is named, and no alert asks for its backup"},
 	{Key: MirrorSetting, Parse: parseMirror, level: 3, tenant: byGrant, preset: true,
@@ -184,6 +185,9 @@ func CheckAttributes(list []Attribute) error {
 
 // setVDI changes all that the command names, or nothing.
 func (e *edit) setVDI(c *SetVDI) *Error {
+	if c.Snap != "" {
+		return e.setSnapshot(c)
+	}
 	v := e.m.Working(c.Name)
 	if v == nil {
 		return refuse(Missing, textNoVDI)

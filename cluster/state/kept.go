@@ -4,7 +4,7 @@ import "slices"
 
 // From level 6 on, a protected VDI keeps the snapshots of an operator's rule from its tenant (T10).
 // The tenant can neither delete nor roll back a protected VDI, so these checks close the other
-// ways.
+// ways. From level 12 on, the snapshots that an operator has protected or backed up are kept too.
 
 // keptFromTenant reports whether v is such a snapshot.
 func (m *Map) keptFromTenant(v *VDI) bool {
@@ -20,10 +20,32 @@ func (m *Map) checkUnkept(name, action string) error {
 }
 
 func (m *Map) checkSnapshotUnkept(c *DeleteVDI) error {
-	if v, err := m.Lookup(c.Name, c.Snap); err == nil && m.keptFromTenant(v) {
+	v, err := m.Lookup(c.Name, c.Snap)
+	switch {
+	case err != nil:
+		return nil
+	case m.keptFromTenant(v):
 		return m.checkUnkept(c.Name, "delete them")
+	case v.protectedByOperator():
+		return refuse(Denied, "an operator has protected %s, so a tenant cannot delete it: ask an operator", v.Address())
+	case m.AtLevel(12) && m.baseOfBackups(v):
+		return refuse(Denied, "an operator's backups need %s, and the next one replaces it: a tenant can delete it only with its VDI", v.Address())
 	}
 	return nil
+}
+
+// baseOfBackups reports whether an operator's backup run has taken v, and will build on it.
+func (m *Map) baseOfBackups(v *VDI) bool {
+	work, ofRun := m.Working(v.Name), runTag.MatchString(v.Tag) && !v.ByTenant && v.Origin == ""
+	return ofRun && work != nil && work.ExpectsBackup()
+}
+
+// checkKeyUnkept refuses another key, which would lock the operator out of its snapshots.
+func (m *Map) checkKeyUnkept(name string) error {
+	if slices.ContainsFunc(m.Snapshots(name), (*VDI).protectedByOperator) {
+		return refuse(Denied, "an operator has protected a snapshot of %s, so a tenant cannot change its key: ask an operator", name)
+	}
+	return m.checkUnkept(name, "change its key")
 }
 
 // checkRuleUnkept refuses another rule, which would delete them.

@@ -18,7 +18,7 @@ var lifetimes = []struct {
 	{"the layer", 0, `Vid Gen Name State Size Parent Root RootGen Disk Pool Created Encryption
 		Held Trash Collected Base Fill Arrived`},
 	{"the snapshot", 0, `Tag SnapID Frozen Next ByRule ByTenant QuiesceID Quiesced Minutely Absences
-		Origin UniqueOrigin Mirror Common Moment FrozenAt Altered Agreed`},
+		Origin UniqueOrigin Mirror Common Moment FrozenAt Altered Agreed OwnProtection`},
 	{"a running operation", 0, `Closing CloseTag CloseWith SessGen SessFor SessFirst Tenure Handover Quiesce Unquiesced
 		Unwritten Shortened Prepared Reconnect Revision RolledBackTo`},
 	{"sharing", partSharing, "Shared"},

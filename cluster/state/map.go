@@ -323,6 +323,8 @@ type VDI struct {
 	// it has ByRule. OwnRule says that the tenant has set the working VDI's rule.
 	ByTenant bool `json:"byTenant,omitempty" level:"5"`
 	OwnRule  bool `json:"ownRule,omitempty" level:"5"`
+	// OwnProtection says that a tenant has protected the snapshot, and so may end that (protect.go).
+	OwnProtection bool `json:"ownProtection,omitempty" level:"12"`
 	// Ceilings are the I/O limits that an operator has set on a tenant's VDI (ceilings.go).
 	Ceilings map[string]string `json:"ceilings,omitempty" level:"5"`
 	// Quiesce is the request for a quiesced snapshot that a working VDI takes part in, and

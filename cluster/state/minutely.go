@@ -6,9 +6,10 @@ import "slices"
 // docs/design/rewind.md.
 
 // Transient reports whether v is a minutely snapshot that its VDI's rule deletes within hours.
-// Lists leave those out, and they give way when space is short. Without a rule they stay.
+// Lists leave those out, and they give way when space is short. Without a rule they stay, and so
+// does a protected one.
 func (m *Map) Transient(v *VDI) bool {
-	if !v.Minutely || v.State != Frozen {
+	if !v.Minutely || v.State != Frozen || v.Protected() {
 		return false
 	}
 	work := m.Working(v.Name)

@@ -88,19 +88,20 @@ func (m *Map) MomentDue(s *MirrorSet, now time.Time) bool {
 	return last.Moment.Round != s.Round && rule.Due(now, last.Frozen)
 }
 
-// Expired lists the moments of a set that a rule does not keep. The rule "" keeps none.
+// Expired lists the moments of a set that a rule does not keep. The rule "" keeps none. A moment
+// with a protected snapshot stays as a whole.
 func (m *Map) Expired(set, rule string, now time.Time) (list []MirrorMoment) {
 	history := m.Moments(set)
 	r, err := retain.Parse(rule)
 	if err != nil {
-		return history
+		return slices.DeleteFunc(history, func(moment MirrorMoment) bool { return hasProtected(moment) })
 	}
 	var times []time.Time
 	for _, moment := range history {
 		times = append(times, moment[0].Frozen)
 	}
 	for i, keep := range r.Keep(now, times) {
-		if !keep && i < len(history)-1 {
+		if !keep && i < len(history)-1 && !hasProtected(history[i]) {
 			list = append(list, history[i])
 		}
 	}

@@ -44,7 +44,7 @@ func (m *Map) CheckMirrors(c *Command) error {
 		name = c.SetShared.Name
 	case c.ChangeKey != nil:
 		name = c.ChangeKey.Name
-	case c.SetVDI != nil && !m.setsOwnSetting(c.SetVDI):
+	case c.SetVDI != nil && c.SetVDI.Snap == "" && !m.setsOwnSetting(c.SetVDI):
 		if set, ok := c.SetVDI.Settings[MirrorSetting]; !ok || set != "" || !m.hasLeft(c.SetVDI.Name) {
 			name = c.SetVDI.Name
 		}

@@ -36,7 +36,8 @@ func (m *Map) UID(name string) string {
 		return v.UID
 	}
 	n := m.dir.naming(name)
-	if !m.AtLevel(12) || n == nil || len(n.snaps) == 0 || m.hidesWorking(name) {
+	outlived := n != nil && len(n.snaps) > 0 && !m.hidesWorking(name)
+	if !outlived || !m.AtLevel(12) {
 		return ""
 	}
 	for _, vid := range n.snaps {

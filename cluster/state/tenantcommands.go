@@ -23,7 +23,7 @@ func (m *Map) CheckTenant(u *User, c *Command) error {
 	case c.SetShared != nil:
 		return u.CheckOwn(c.SetShared.Name)
 	case c.ChangeKey != nil:
-		return cmp.Or(u.CheckOwn(c.ChangeKey.Name), m.checkUnkept(c.ChangeKey.Name, "change its key"))
+		return cmp.Or(u.CheckOwn(c.ChangeKey.Name), m.checkKeyUnkept(c.ChangeKey.Name))
 	case c.SetVDI != nil:
 		return cmp.Or(u.CheckOwn(c.SetVDI.Name), m.Tenant(u.Tenant).checkSettings(c.SetVDI), m.checkRuleUnkept(c.SetVDI))
 	case c.Rollback != nil:

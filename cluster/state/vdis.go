@@ -23,6 +23,7 @@ func (e *edit) putVDI(vs ...*VDI) {
 		i, found := vdiAt(e.m.VDIs, v.Vid)
 		if found {
 			e.allow(e.m.VDIs[i], v)
+			e.noteProtected(e.m.VDIs[i], v)
 			e.m.dir = e.m.dir.with(e.m.VDIs[i], v)
 			e.m.VDIs[i] = v
 		} else {

@@ -156,7 +156,7 @@ func (d *vdiDetails) items(nodes string) (list []infoItem) {
 		snap := d.Snapshots[0]
 		add("Name", fmt.Sprintf("%s, snapshot %d of %s", snap.Export, snap.ID, d.Name))
 		add("Size", units.Human(snap.Size))
-		add("Taken", strings.TrimSpace(units.Minute(snap.Taken)+"  "+quiescedWord(snap.Quiesced)))
+		add("Taken", strings.TrimSpace(units.Minute(snap.Taken)+"  "+marksOf(snap)))
 	} else {
 		add("Name", d.title())
 		add("Size", d.sizeText())
@@ -313,9 +313,13 @@ func (d *vdiDetails) snapshotLines(name string) []string {
 	}
 	lines := []string{head}
 	for _, snap := range d.Snapshots[max(0, len(d.Snapshots)-snapshotsShown):] {
-		lines = append(lines, strings.TrimSpace(units.Minute(snap.Taken)+"  "+snap.Export+"  "+quiescedWord(snap.Quiesced)))
+		lines = append(lines, strings.TrimSpace(units.Minute(snap.Taken)+"  "+snap.Export+"  "+marksOf(snap)))
 	}
 	return lines
+}
+
+func marksOf(snap manage.Snapshot) string {
+	return strings.TrimSpace(quiescedWord(snap.Quiesced) + " " + protectedWord(snap.Protected))
 }
 
 // text is "" for a VDI that is not mirrored.
@@ -421,6 +425,16 @@ func (d *vdiDetails) records() (list [][]any) {
 	}
 	for _, snap := range d.Snapshots {
 		add("snapshot", snap.ID, snap.Taken, snap.Size, snap.Tag)
+		if snap.Protected {
+			add("protected", snap.ID)
+		}
+	}
+	if d.UID != "" {
+		add("uid", d.UID)
+		add("etag", d.ETag)
+	}
+	if d.Deleted {
+		add("deleted", "true")
 	}
 	return list
 }

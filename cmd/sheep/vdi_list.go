@@ -260,7 +260,7 @@ func (s *shell) printVDIs(st output.Style, rows []vdiRow) error {
 		output.Column{Title: "Stored", Width: 7, Right: true, Gap: 1, Optional: true},
 		output.Column{Title: "To encode", Right: true, Gap: 1, Optional: true},
 		right("Creation time", 16, 1), right("VDI id", 7, 2), right("Copies", 6, 2), output.Column{Title: "Tag"},
-		ifFilled("Disk"), ifFilled("Handover"), ifFilled("Encryption"), ifFilled("Guest"), ifFilled("Health"))
+		ifFilled("Disk"), ifFilled("Handover"), ifFilled("Encryption"), ifFilled("Guest"), ifFilled("Snapshot"), ifFilled("Health"))
 	encoded := slices.ContainsFunc(rows, func(r vdiRow) bool { return r.Encoding != manage.Encoding{} || r.NextEncoding != nil })
 	for _, r := range rows {
 		if st == output.Raw { // there may be a million rows, so the table keeps no records
@@ -278,9 +278,18 @@ func (s *shell) printVDIs(st output.Style, rows []vdiRow) error {
 			key = "key " + r.Encryption.Key
 		}
 		t.Row(kindCell(r.Kind), r.Name, fmt.Sprint(r.ID), units.Human(r.Size), units.Human(r.Used), units.Human(r.SharedBytes), stored, toEncode,
-			units.Minute(r.Created), r.Vid, r.layout(), r.Tag, disk, r.Handover, key, quiescedWord(r.Quiesced), r.Health)
+			units.Minute(r.Created), r.Vid, r.layout(), r.Tag, disk, r.Handover, key, quiescedWord(r.Quiesced),
+			protectedWord(r.ID > 0 && r.Settings[state.ProtectedSetting] != ""), r.Health)
 	}
 	return t.Print(s.out, st, nil)
+}
+
+// protectedWord marks a protected snapshot in lists.
+func protectedWord(protected bool) string {
+	if protected {
+		return "protected"
+	}
+	return ""
 }
 
 // quiescedWord is the column Guest of a snapshot or a backup.

@@ -28,18 +28,24 @@ func diskSettingsHelp() string {
 }
 
 func (s *shell) vdiSetCommand() *command {
-	return &command{Command: cli.Command{Name: "set", Usage: "change or list a VDI's settings", ArgsUsage: "NAME [KEY=VALUE]...", Description: diskSettingsHelp(),
-		Flags: withAsk(forceFlag, ifMatchFlag), Action: s.vdiSet},
-		Topic: "Basics",
-		Args: []argument{vdiArg,
+	return &command{Command: cli.Command{Name: "set", Usage: "change or list a VDI's settings, or protect a snapshot", ArgsUsage: "NAME [KEY=VALUE]...", Description: diskSettingsHelp(),
+		Flags: withAsk(snapshotFlag, forceFlag, ifMatchFlag), Action: s.vdiSet},
+		Topic:  "Basics",
+		Values: values{"snapshot": cmdline.Snapshots},
+		Args: []argument{snapshotArg,
 			{Name: "KEY", Help: "one of the settings above, with = and its value", Kind: cmdline.Size, Complete: cmdline.Source{Words: diskSettingKeys}, Optional: true, Repeated: true}},
-		Examples: []string{"sheep vdi set vm1 iops=500 bandwidth=100M", "sheep vdi set vm1 iops=", "sheep vdi set vm1 protected=true"}}
+		Examples: []string{"sheep vdi set vm1 iops=500 bandwidth=100M", "sheep vdi set vm1 iops=", "sheep vdi set vm1 protected=true", "sheep vdi set debian:v1 protected=true"}}
 }
 
 func (s *shell) vdiSet(c *cli.Context) error {
-	r := manage.SettingsRequest{Name: c.Args().First(), Settings: map[string]string{}}
-	if c.NArg() == 1 {
-		return s.listSettings(c, r.Name)
+	r := manage.SettingsRequest{Name: c.Args().First(), Snapshot: c.String("snapshot"), Settings: map[string]string{}}
+	switch {
+	case r.Snapshot == "" && c.IsSet("snapshot"):
+		return usagef("sheep vdi set: the snapshot's tag is empty")
+	case c.NArg() == 1 && c.IsSet(ifMatchFlag.Name):
+		return usagef("sheep vdi set: --if-match needs a setting to change")
+	case c.NArg() == 1:
+		return s.listSettings(c, r.Name, r.Snapshot)
 	}
 	for _, word := range c.Args().Slice() { // zfs has the name last
 		if key, _, ok := strings.Cut(word, "="); ok && habitOf("set", key) != "" && (word != r.Name || !strings.Contains(c.Args().Get(1), "=")) {
@@ -60,14 +66,14 @@ func (s *shell) vdiSet(c *cli.Context) error {
 		}
 		r.Settings[key] = value
 	}
-	return perform(s, c, "Failed to change the settings of VDI "+r.Name, (*manage.Client).ConfigureVDI, r)
+	return perform(s, c, "Failed to change the settings of "+subject(r.Name, r.Snapshot), (*manage.Client).ConfigureVDI, r)
 }
 
 // listSettings prints settings in the form in which they are given. The ceilings are no settings,
 // so they go to stderr.
-func (s *shell) listSettings(c *cli.Context, name string) error {
+func (s *shell) listSettings(c *cli.Context, name, snap string) error {
 	return s.manage(c, "", func(ctx context.Context, m *manage.Client) error {
-		now, v, err := m.Find(ctx, name, "")
+		now, v, err := m.Find(ctx, name, snap)
 		if err != nil {
 			return err
 		}

@@ -2,6 +2,7 @@ package main
 
 import (
 	"cmp"
+	"context"
 	"encoding/json"
 	"fmt"
 	"log/slog"
@@ -11,6 +12,7 @@ import (
 	"regexp"
 	"slices"
 	"strings"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -81,6 +83,8 @@ var sameWays = []struct {
 	{"ok", "vdi set vm bandwidth=1.5G", `POST /v1/vdis/vm/settings {"settings":{"bandwidth":"1.5G"}}`, `"setVDI":{"Name":"vm","Settings":{"bandwidth":"1.5G"}}`},
 	{"invalid", "vdi set vm iops=1", `POST /v1/vdis/vm/settings {"settings":{"iops":"1"}}`, `"setVDI":{"Name":"vm","Settings":{"iops":"1"}}`},
 	{"invalid", "vdi set vm color=red", `POST /v1/vdis/vm/settings {"settings":{"color":"red"}}`, `"setVDI":{"Name":"vm","Settings":{"color":"red"}}`},
+	{"ok", "vdi set vm:one protected=true", `POST /v1/vdis/vm/snapshots/one/settings {"settings":{"protected":"true"}}`, `"setVDI":{"Name":"vm","Snap":"one","Settings":{"protected":"true"}}`},
+	{"invalid", "vdi set vm:one iops=500", `POST /v1/vdis/vm/snapshots/one/settings {"settings":{"iops":"500"}}`, `"setVDI":{"Name":"vm","Snap":"one","Settings":{"iops":"500"}}`},
 	{"ok", "vdi setattr vm a/b c", `PUT /v1/vdis/vm/attributes/a%2Fb {"value":"c"}`, `"setVDI":{"Name":"vm","Attributes":[{"key":"YS9i","value":"Yw=="}]}`},
 	{"exists", "vdi setattr vm k c -x", `PUT /v1/vdis/vm/attributes/k {"base64":"Yw==","exclusive":true}`, `"setVDI":{"Name":"vm","Attributes":[{"key":"aw=="}],"Create":true}`},
 	{"ok", "vdi setattr vm k -d", `DELETE /v1/vdis/vm/attributes/k`, `"setVDI":{"Name":"vm","Remove":["aw=="]}`},
@@ -164,11 +168,32 @@ type waysCluster struct {
 	node *admintest.Node
 	addr string
 	item string // of the trash
+
+	meanwhile atomic.Pointer[func()] // runs once, just before the next command is applied
+}
+
+// waysNode is the node that serves HTTP.
+type waysNode struct {
+	*admintest.Node
+	w *waysCluster
+}
+
+func (n waysNode) Propose(ctx context.Context, cmd *state.Command) (state.Result, error) {
+	n.w.interrupt()
+	return n.Node.Propose(ctx, cmd)
+}
+
+func (w *waysCluster) interrupt() {
+	if f := w.meanwhile.Swap(nil); f != nil {
+		(*f)()
+	}
 }
 
 // startWays has the VDIs vm (with a snapshot and an attribute), open (with a writer) and kept
 // (protected, in the mirror set shop), and gone in the trash.
-func startWays(t *testing.T) *waysCluster {
+func startWays(t *testing.T) *waysCluster { return startWaysAt(t, state.NewestLevel) }
+
+func startWaysAt(t *testing.T, level int) *waysCluster {
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
 		t.Fatal(err)
@@ -177,13 +202,14 @@ func startWays(t *testing.T) *waysCluster {
 	addr := l.Addr().String()
 	_, port, _ := net.SplitHostPort(addr)
 	c := admintest.New(addr, "node2:"+port, "node3:"+port)
-	server := admin.New(c.Node(0), admin.Config{Network: oneAddress(addr), Logger: slog.New(slog.DiscardHandler)})
+	c.SetLevel(2, level)
+	w := &waysCluster{t: t, node: c.Node(0), addr: addr}
+	server := admin.New(waysNode{w.node, w}, admin.Config{Network: oneAddress(addr), Data: sizeMover{w: w}, Logger: slog.New(slog.DiscardHandler)})
 	go server.Serve(l)
 	t.Cleanup(func() {
 		server.Shutdown(t.Context())
 		l.Close()
 	})
-	w := &waysCluster{t: t, node: c.Node(0), addr: addr}
 	if err := w.node.Format(t.Context(), manage.FormatRequest{Copies: 3, PGs: 4}); err != nil {
 		t.Fatal(err)
 	}
@@ -222,10 +248,18 @@ func (w *waysCluster) sheep(line string) (code int, text string) {
 
 // request sends "METHOD PATH [BODY]", and decodes the answer into ok or failed, by its status.
 func (w *waysCluster) request(request string, ok any) (failed manage.Error) {
+	return w.requestIf("", request, ok)
+}
+
+// requestIf is request with If-Match, unless tags is "".
+func (w *waysCluster) requestIf(tags, request string, ok any) (failed manage.Error) {
 	parts := append(strings.SplitN(strings.ReplaceAll(request, "ITEM", w.item), " ", 3), "")
 	r, err := http.NewRequest(parts[0], "http://"+w.addr+parts[1], strings.NewReader(parts[2]))
 	if err != nil {
 		w.t.Fatal(err)
+	}
+	if tags != "" {
+		r.Header.Set("If-Match", tags)
 	}
 	answer, err := http.DefaultClient.Do(r)
 	if err != nil {
@@ -403,7 +437,7 @@ var routeOf = map[string]string{
 	"vdi resize":  "resizeVDI shrinkVDI", "vdi alter-copy": "changeCopies awaitCopies", "vdi handover": "handOver cancelHandover",
 	"vdi compact":    "compactVDI",
 	"vdi fill":       "listFills giveUpFill",
-	"vdi change-key": "changeKey", "vdi lock list": "listLocks", "vdi lock unlock": "unlockVDI", "vdi set": "getVDI configureVDI",
+	"vdi change-key": "changeKey", "vdi lock list": "listLocks", "vdi lock unlock": "unlockVDI", "vdi set": "getVDI configureVDI configureSnapshot",
 	"vdi setattr": "setAttribute deleteAttribute", "vdi getattr": "getAttribute", "vdi share": "shareVDI", "vdi unshare": "unshareVDI",
 	"vdi read": "NBD", "vdi write": "NBD", "vdi import": "NBD", "vdi export": "NBD", "vdi backup": "NBD", "vdi restore": "NBD",
 	"vdi recover": "NBD",

@@ -16,8 +16,9 @@ import (
 // backupTag matches the snapshot that a backup run keeps as the base of the next one.
 var backupTag = regexp.MustCompile(`^backup-.+-[0-9a-f]{8}-[0-9-]{10}T[0-9]{6}Z$`)
 
-// DeleteVolume keeps the snapshots that the orchestrator or a person took. The automatic ones would
-// use the tenant's quota unseen. They follow the VDI into the trash, so an undelete returns them.
+// DeleteVolume keeps the snapshots that the orchestrator or a person took, and protected ones. The
+// automatic ones would use the tenant's quota unseen. They follow the VDI into the trash, so an
+// undelete returns them.
 func (c *controller) DeleteVolume(ctx context.Context, req *csi.DeleteVolumeRequest) (*csi.DeleteVolumeResponse, error) {
 	// The snapshots that a copy in a second cluster has received are the backups themselves. A
 	// repeated call cannot tell whether the VDI was such a copy.
@@ -33,7 +34,11 @@ func (c *controller) DeleteVolume(ctx context.Context, req *csi.DeleteVolumeRequ
 		return &csi.DeleteVolumeResponse{}, err
 	}
 	automatic, err := listVDIs(ctx, func(v vdi) bool {
-		return v.isSnapshot() && v.Tag != "" && (v.ByRule || (original || !v.Restored) && backupTag.MatchString(v.Tag))
+		if !v.isSnapshot() || v.Tag == "" || v.Protected {
+			return false
+		}
+		ofBackup := (original || !v.Restored) && backupTag.MatchString(v.Tag)
+		return v.ByRule || ofBackup
 	}, req.VolumeId)
 	for _, s := range automatic {
 		if err := deleteSnapshot(ctx, s); err != nil {

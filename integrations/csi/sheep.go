@@ -104,6 +104,7 @@ type vdi struct {
 	Snapshot    bool
 	ByRule      bool // the VDI's rule took this snapshot
 	Restored    bool // this snapshot came from a backup or another cluster
+	Protected   bool
 	Name        string
 	Tag         string
 	Size        int64
@@ -132,7 +133,7 @@ func listVDIs(ctx context.Context, keep func(vdi) bool, name ...string) (rows []
 		return nil, err
 	}
 	for _, v := range manage.Living(m) {
-		row := vdi{Snapshot: v.SnapID > 0, ByRule: v.ByRule, Restored: v.Origin != "", Name: v.Name, Tag: v.Tag, Size: int64(v.Size), Copies: m.CopiesOf(v), Code: m.Pool(v.Pool).Code, Class: m.ClassOf(v), Created: v.Frozen,
+		row := vdi{Snapshot: v.SnapID > 0, ByRule: v.ByRule, Protected: v.Protected(), Restored: v.Origin != "", Name: v.Name, Tag: v.Tag, Size: int64(v.Size), Copies: m.CopiesOf(v), Code: m.Pool(v.Pool).Code, Class: m.ClassOf(v), Created: v.Frozen,
 			Cluster: state.BaseIdentity(m.Cluster), Identity: v.Identity(), Encryption: v.Encryption, MultiWriter: v.Shared, Attributes: manage.AttributesOf(v)}
 		if (len(name) == 0 || v.Name == name[0]) && keep(row) {
 			rows = append(rows, row)

@@ -101,10 +101,12 @@ func (c Cluster) Take(ctx context.Context, r manage.GroupSnapshotRequest) (*stat
 }
 
 // Discard purges a tagged snapshot that the program took for its own use. It may be gone already.
+// It stays if a person has protected it.
 func (c Cluster) Discard(ctx context.Context, snap *state.VDI) error {
 	m := c.Client.Map()
 	v := m.VDI(snap.Vid) // it may have been renamed
-	if v == nil || v.Gen != snap.Gen || v.State != state.Frozen {
+	gone := v == nil || v.Gen != snap.Gen || v.State != state.Frozen
+	if gone || v.Protected() {
 		return nil
 	}
 	_, err := c.Do(ctx, state.Command{DeleteVDI: &state.DeleteVDI{Name: v.Name, Snap: v.Tag, Purge: true}})

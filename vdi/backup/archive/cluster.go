@@ -89,7 +89,8 @@ func (c *Cluster) Thin(ctx context.Context, disk string, points []*Point, keep [
 	left = len(points)
 	for i, p := range points {
 		v, _ := c.To.Client.Map().Lookup(disk, p.Head.Tag)
-		if keep[i] || v == nil || !c.sent(v) {
+		stays := keep[i] || v.Protected()
+		if stays || v == nil || !c.sent(v) {
 			continue
 		}
 		if err := c.admin().Discard(ctx, v); err != nil {
