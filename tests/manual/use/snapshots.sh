@@ -7,5 +7,6 @@ rewrite() {
   wait_until 120 eval 'sheep vdi history db | grep auto-' && head -c 24M /dev/urandom | sheep vdi write db
 }
 before 'sheep vdi history db' rewrite
+fails 'sheep vdi delete vm1:monday'
 settles 'sheep vdi history db'
 for command in clone rollback; do instead "sheep vdi $command db --at" 'eval "${page_command/18:20:30/@$EPOCHSECONDS}"'; done
