@@ -139,9 +139,9 @@ func TestProposalsThroughEveryNode(t *testing.T) {
 // TestNothingOfTheOldLevelFollowsTheRaise: whatever follows the command that raises the level is
 // written at that level, also what was proposed before anybody had applied it.
 func TestNothingOfTheOldLevelFollowsTheRaise(t *testing.T) {
-	world.Run(t, world.Options{LevelOne: true}, func(t *testing.T, w *world.World) {
+	world.Run(t, world.Options{Level: state.OldestLevel}, func(t *testing.T, w *world.World) {
 		leader := w.Leader()
-		raise := &state.Raise{Level: 2}
+		raise := &state.Raise{Level: state.NewestLevel}
 		for _, n := range w.Map().Nodes {
 			raise.Members = append(raise.Members, state.Member{Node: n.ID, Inc: n.Inc})
 		}
@@ -170,7 +170,7 @@ func TestNothingOfTheOldLevelFollowsTheRaise(t *testing.T) {
 				levels = append(levels, l.Data[consensus.EntryHead])
 			}
 		}
-		if !slices.IsSorted(levels) || levels[0] != 1 || levels[len(levels)-1] != 2 {
+		if !slices.IsSorted(levels) || !slices.Contains(levels, state.OldestLevel) || levels[len(levels)-1] != state.NewestLevel {
 			t.Errorf("levels of the commands in raft's log: %v", levels)
 		}
 	})

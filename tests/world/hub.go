@@ -46,14 +46,12 @@ func (f finder) Met() (list []gossip.Meta) {
 	f.h.mu.Lock()
 	defer f.h.mu.Unlock()
 	for _, m := range f.h.met {
-		if f.h.level == 1 {
-			m.Level = 0 // the first release has no such field
-		} else if f.h.level > 1 {
+		if f.h.level != 0 {
 			m.Level = f.h.level
 		}
 		m.Gone = f.h.changed[m.UUID] == nil
 		// A founder that is alone has to meet its own claim.
-		if m.UUID != f.uuid || f.h.level > 1 && len(f.h.met) == 1 {
+		if m.UUID != f.uuid || f.h.level != 0 && len(f.h.met) == 1 {
 			list = append(list, m)
 		}
 	}

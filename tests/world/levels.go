@@ -14,15 +14,6 @@ func (w *World) ClaimLevel(level int) {
 	w.hub.level = level
 }
 
-// HideLevels is ClaimLevel for level 1.
-func (w *World) HideLevels(hide bool) {
-	if hide {
-		w.ClaimLevel(1)
-	} else {
-		w.ClaimLevel(0)
-	}
-}
-
 // Raise raises the cluster to a level that may be below the newest, as `sheep cluster upgrade` of
 // an older release does. It fails if a node restarts meanwhile.
 func (w *World) Raise(level int) error {

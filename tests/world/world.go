@@ -28,8 +28,7 @@ type Options struct {
 	MinCopies int // as `sheep cluster format` has it
 	Groups    int // 16
 
-	Level    int  // at which the cluster begins; the newest. World.Raise raises it.
-	LevelOne bool // nodes hide their level, as HideLevels has it, and the cluster begins at level 1
+	Level int // at which the cluster begins, from state.OldestLevel on; the newest. World.Raise raises it.
 
 	// Secure makes a secure cluster. Blank nodes are joined to it when they start.
 	// Machine.Admin acts as root on that machine, programs and guests as User.
@@ -129,7 +128,6 @@ func New(t testing.TB, o Options) *World {
 	def(&o.Groups, 16)
 	def(&o.Disks, 1)
 	w := &World{T: t, Net: memnet.New(), options: o, began: time.Now(), hub: hub{met: map[string]gossip.Meta{}, changed: map[string]func(){}}, newest: state.New()}
-	w.HideLevels(o.LevelOne)
 	w.Ctx, w.cancel = context.WithCancel(context.Background())
 	return w
 }
