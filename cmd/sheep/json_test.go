@@ -196,8 +196,8 @@ func runLine(t *testing.T, line string) (stdout, stderr string, exit int) {
 	return out.String(), errs.String(), exit
 }
 
-// startNode runs a secure node that is not formatted, and has the test's commands use it in an empty
-// directory. It returns an address without a node.
+// startNode runs a secure node that is not formatted, and has the test's commands use it in an
+// empty directory. It returns an address without a node.
 func startNode(t *testing.T) (nobody string) {
 	tier.Slow(t)
 	if raceEnabled {
