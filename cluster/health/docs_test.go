@@ -34,6 +34,22 @@ func TestEveryCodeIsDocumented(t *testing.T) {
 	}
 }
 
+func TestDocumentedConditionsAreTheRealOnes(t *testing.T) {
+	gives := map[Code]string{}
+	for _, c := range conditions {
+		if c.is != "running" {
+			gives[c.code] = "`" + c.is + "`"
+		}
+	}
+	gives[NoQuorum] += ", `" + noRoomToVote + "`"
+	rows := regexp.MustCompile("(?m)^\\| `([a-z-]+)` \\|.*\\|.*\\|([^|\n]*)\\|$")
+	for _, row := range rows.FindAllStringSubmatch(readFromRoot(t, "docs/reference/findings.md"), -1) {
+		if want := gives[Code(row[1])]; strings.TrimSpace(row[2]) != want {
+			t.Errorf("docs/reference/findings.md: the condition of `%s` is %q, not %q", row[1], want, row[2])
+		}
+	}
+}
+
 // A finding has a series only while it lasts, so a wrong code in an alert would go unnoticed.
 func TestAlertsNameCodes(t *testing.T) {
 	selectors := regexp.MustCompile(`\bcode(?:=|=~|!~)"([^"]*)"`).FindAllStringSubmatch(readFromRoot(t, "scripts/monitoring/alerts.yml"), -1)
