@@ -209,6 +209,13 @@ func TestR15WriteRelayedDuringAHandshakeIsFenced(t *testing.T) {
 		d.Holds(fill(0), at, "through the relay")
 		healing.Store(true)
 		<-greeting
+		others := []int64{objectOn(w, "d", w.Machine(1)), objectOn(w, "d", w.Machine(2))}
+		go func() { // a relay that hears nothing from the primary would close the connection to it
+			for i := range 24 {
+				d.WriteAt(fill(3), others[i%2])
+				time.Sleep(250 * time.Millisecond)
+			}
+		}()
 		write(1)
 		write(2)
 		w.Pass(6 * time.Second)
