@@ -11,9 +11,9 @@ import (
 )
 
 // IfMatch returns a manager whose operations change nothing unless each named VDI matches one of
-// the tags. tags is a list with commas, as in HTTP's If-Match. With VDI.UID it must be the same VDI,
-// and with VDI.ETag also unchanged. Errors of a mismatch wrap state.ErrChanged, here and in the
-// operations. The cluster checks in the same step in which it makes the change.
+// the tags. tags is a list with commas, as in HTTP's If-Match. With VDI.UID it must be the same
+// VDI, and with VDI.ETag also unchanged. Errors of a mismatch wrap state.ErrChanged, here and in
+// the operations. The cluster checks in the same step in which it makes the change.
 func (m *Manager) IfMatch(ctx context.Context, names []string, tags string) (*Manager, error) {
 	var matches []string
 	for tag := range strings.SplitSeq(tags, ",") {

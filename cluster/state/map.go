@@ -309,8 +309,8 @@ type VDI struct {
 	Tenure Tenure `json:"tenure,omitzero" level:"7"`
 	// Handover says that another client may take the VDI over from the one that writes it.
 	Handover *Handover `json:"handover,omitempty" level:"2"`
-	// UID lasts as long as the disk, which its identity does not. Snapshots get it when they outlive
-	// their disk. Revision is the map index of the disk's last change (precondition.go).
+	// UID lasts as long as the disk, which its identity does not. Snapshots get it when they
+	// outlive their disk. Revision is the map index of the disk's last change (precondition.go).
 	UID      string `json:"uid,omitempty" level:"12"`
 	Revision uint64 `json:"revision,omitempty" level:"12"`
 	// RolledBackTo is the snapshot that a working VDI still equals: it has had no writer and no
@@ -323,7 +323,7 @@ type VDI struct {
 	// it has ByRule. OwnRule says that the tenant has set the working VDI's rule.
 	ByTenant bool `json:"byTenant,omitempty" level:"5"`
 	OwnRule  bool `json:"ownRule,omitempty" level:"5"`
-	// OwnProtection says that a tenant has protected the snapshot, and so may end that (protect.go).
+	// OwnProtection says that a tenant has protected the snapshot, and may end that (protect.go).
 	OwnProtection bool `json:"ownProtection,omitempty" level:"12"`
 	// Ceilings are the I/O limits that an operator has set on a tenant's VDI (ceilings.go).
 	Ceilings map[string]string `json:"ceilings,omitempty" level:"5"`
