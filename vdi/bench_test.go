@@ -9,8 +9,8 @@ import (
 	"testing"
 	"time"
 
-	"github.com/sheepdog-go/sheepdog/cluster/admin"
 	"github.com/sheepdog-go/sheepdog/cluster/client"
+	"github.com/sheepdog-go/sheepdog/cluster/manage"
 	"github.com/sheepdog-go/sheepdog/cluster/node"
 	"github.com/sheepdog-go/sheepdog/cluster/state"
 	"github.com/sheepdog-go/sheepdog/cluster/wire"
@@ -37,7 +37,7 @@ func trueNodes(b *testing.B, nodes int) []*daemon.Node {
 	if err := list[0].Format(b.Context(), nodes, 0, 64, false); err != nil {
 		b.Fatal(err)
 	}
-	for list[0].Client() == nil || admin.HealthOf(list[0].Map()).Full < 64 {
+	for list[0].Client() == nil || manage.HealthOf(list[0].Map()).Full < 64 {
 		time.Sleep(10 * time.Millisecond)
 	}
 	return list

@@ -30,14 +30,14 @@ var errNotSecure = manage.Refuse(fs.ErrInvalid, manage.NotSecure, "this cluster 
 
 func (s *Server) accessRoutes() []route {
 	return []route{
-		{pattern: "GET /v1/access", id: "getAccess", need: access.Client, answer: report(local{s}.Access), out: AccessTable{},
+		{pattern: "GET /v1/access", id: "getAccess", need: access.Client, answer: report(local{s}.Access), out: manage.AccessTable{},
 			summary: "The users and their rights; a user below an operator sees only itself"},
-		{pattern: "POST /v1/login", id: "login", need: access.Anybody, harmless: true, answer: s.postLogin, in: LoginRequest{}, out: Signed{},
+		{pattern: "POST /v1/login", id: "login", need: access.Anybody, harmless: true, answer: s.postLogin, in: manage.LoginRequest{}, out: manage.Signed{},
 			summary: "Get the client certificate for a token's public key",
 			query:   []param{{"stored", "1: the caller has this token, and keeps the certificate in files; a rotation then lists it"}}},
 		{pattern: "POST /v1/server-certificate", id: "signServer", need: access.Administrator, answer: withBody(proposeWait, s.postServerCertificate),
-			in: ServerCertificateRequest{}, out: Signed{}, summary: "Get a certificate for an NBD server, such as sheep-nbd"},
-		{pattern: "GET /v1/audit", id: "getAudit", need: access.Operator, answer: s.getAudit, out: AuditLog{},
+			in: manage.ServerCertificateRequest{}, out: manage.Signed{}, summary: "Get a certificate for an NBD server, such as sheep-nbd"},
+		{pattern: "GET /v1/audit", id: "getAudit", need: access.Operator, answer: s.getAudit, out: manage.AuditLog{},
 			summary: "The audit log of all nodes, oldest first", query: auditQuery},
 	}
 }
@@ -53,17 +53,17 @@ func (s *Server) authority(ctx context.Context) (*x509.Certificate, error) {
 	return nil, s.errNoMap()
 }
 
-func (l local) Access(ctx context.Context) (AccessTable, error) {
+func (l local) Access(ctx context.Context) (manage.AccessTable, error) {
 	s := l.s
 	authority, err := s.authority(ctx)
 	if err != nil {
-		return AccessTable{}, err
+		return manage.AccessTable{}, err
 	}
 	m, err := s.newest(ctx)
 	if err != nil {
-		return AccessTable{}, err
+		return manage.AccessTable{}, err
 	}
-	table := AccessTable{Access: m.Access, Authority: trust.Fingerprint(authority.PublicKey), Enforced: s.gate.Security() == state.RequireTLS}
+	table := manage.AccessTable{Access: m.Access, Authority: trust.Fingerprint(authority.PublicKey), Enforced: s.gate.Security() == state.RequireTLS}
 	table.Users = append([]*state.User{}, visible(ctx, m).Access.Users...)
 	return table, nil
 }
@@ -72,7 +72,7 @@ func (s *Server) postLogin(w http.ResponseWriter, r *http.Request) (any, error) 
 	if _, err := s.authority(r.Context()); err != nil {
 		return nil, err
 	}
-	var q LoginRequest
+	var q manage.LoginRequest
 	http.NewResponseController(w).SetReadDeadline(time.Now().Add(loginTimeout))
 	r.Body = http.MaxBytesReader(w, r.Body, loginBytesMax)
 	if err := body(w, r, &q); err != nil {
@@ -104,16 +104,16 @@ func (s *Server) postLogin(w http.ResponseWriter, r *http.Request) (any, error) 
 }
 
 // signed adds to a certificate the authorities that its holder needs.
-func signed(t *state.Trust, der []byte) (Signed, error) {
+func signed(t *state.Trust, der []byte) (manage.Signed, error) {
 	cert, err := x509.ParseCertificate(der)
 	if err != nil {
-		return Signed{}, err
+		return manage.Signed{}, err
 	}
 	issuer := trust.IssuerOf(t, cert)
 	if issuer == nil {
-		return Signed{}, refuse(manage.ErrStarting, "this node is changing its certificate authority: try again")
+		return manage.Signed{}, refuse(manage.ErrStarting, "this node is changing its certificate authority: try again")
 	}
-	s, bundle := Signed{Certificate: der, Authority: issuer.Raw}, trust.Bundle(t)
+	s, bundle := manage.Signed{Certificate: der, Authority: issuer.Raw}, trust.Bundle(t)
 	for _, a := range trust.Issuers(t) {
 		switch {
 		case a.Equal(issuer):
@@ -138,7 +138,7 @@ func (s *Server) recordIssued(ctx context.Context, t *state.Trust, c state.Issue
 	}
 }
 
-func (s *Server) postServerCertificate(ctx context.Context, q ServerCertificateRequest) (any, error) {
+func (s *Server) postServerCertificate(ctx context.Context, q manage.ServerCertificateRequest) (any, error) {
 	if _, err := s.authority(ctx); err != nil {
 		return nil, err
 	}
@@ -163,7 +163,7 @@ func (s *Server) spread(ctx context.Context, index uint64) {
 	ctx, cancel := context.WithTimeout(ctx, fanOutWait)
 	defer cancel()
 	s.node.Wait(ctx, index)
-	monitor.Each(monitor.NodesOf(s.node.Map()), func(_ int, n *Node) {
+	monitor.Each(monitor.NodesOf(s.node.Map()), func(_ int, n *manage.Node) {
 		for n.ID != s.node.ID() && n.State != "down" {
 			if answer, err := s.peer(n.Addr()).Node(ctx); err != nil || answer.Self == nil || answer.Self.Index >= index {
 				return

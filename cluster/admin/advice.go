@@ -42,9 +42,9 @@ var advice = map[manage.Reason]string{
 }
 
 // encodeError returns err as it is sent, and its HTTP status.
-func encodeError(err error) (*Error, int) {
+func encodeError(err error) (*manage.Error, int) {
 	if _, ok := errors.AsType[*connlimit.Refusal](err); ok {
-		return &Error{Code: "limit", Text: err.Error()}, http.StatusTooManyRequests
+		return &manage.Error{Code: "limit", Text: err.Error()}, http.StatusTooManyRequests
 	}
 	e, status := manage.Encode(err)
 	if e.Advice = advice[e.Reason]; errors.Is(err, manage.ErrUnconfirmed) {

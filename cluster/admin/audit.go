@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"github.com/sheepdog-go/sheepdog/cluster/audit"
+	"github.com/sheepdog-go/sheepdog/cluster/manage"
 	"github.com/sheepdog-go/sheepdog/cluster/monitor"
 )
 
@@ -50,7 +51,7 @@ func (s *Server) getAudit(_ http.ResponseWriter, r *http.Request) (any, error) {
 		return nil, err
 	}
 	own, damage := s.gate.Audit.Read(f)
-	all := AuditLog{Entries: append([]audit.Entry{}, own...), Missing: damage}
+	all := manage.AuditLog{Entries: append([]audit.Entry{}, own...), Missing: damage}
 	if r.URL.Query().Get("self") != "" {
 		return all, nil
 	}
@@ -58,7 +59,7 @@ func (s *Server) getAudit(_ http.ResponseWriter, r *http.Request) (any, error) {
 		all.Missing = append(all.Missing, fmt.Sprintf("the other nodes: %v", err))
 	}
 	var mu sync.Mutex
-	monitor.Each(monitor.NodesOf(s.node.Map()), func(_ int, n *Node) {
+	monitor.Each(monitor.NodesOf(s.node.Map()), func(_ int, n *manage.Node) {
 		if n.UUID == s.node.UUID() {
 			return
 		}

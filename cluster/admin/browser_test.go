@@ -8,13 +8,14 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/sheepdog-go/sheepdog/cluster/monitor"
 	"github.com/sheepdog-go/sheepdog/cluster/trust"
 )
 
 // namedNode is a node with a host name. Only Met may be called.
 type namedNode struct{ LocalNode }
 
-func (namedNode) Met() []Peer { return []Peer{{Addr: "store1.example:7000"}} }
+func (namedNode) Met() []monitor.Peer { return []monitor.Peer{{Addr: "store1.example:7000"}} }
 
 func TestOpenClusterTakesChangesOnlyFromLocalBrowsers(t *testing.T) {
 	const local, remote = "127.0.0.1:50000", "192.0.2.77:50000"

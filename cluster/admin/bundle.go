@@ -73,7 +73,7 @@ func (s *Server) postBundle(w http.ResponseWriter, r *http.Request) (any, error)
 	}
 	o := s.gather(ctx)
 	b.addCluster(o)
-	monitor.Each(o.Nodes, func(_ int, n *Node) { b.addNode(ctx, s.peer(n.Addr()), n, seconds) })
+	monitor.Each(o.Nodes, func(_ int, n *manage.Node) { b.addNode(ctx, s.peer(n.Addr()), n, seconds) })
 	b.add("missing.txt", b.missing.Bytes(), nil)
 	if cmp.Or(b.tar.Close(), zip.Close()) != nil {
 		panic(http.ErrAbortHandler) // so that what was sent does not look complete
@@ -86,7 +86,7 @@ func (b *bundle) addCluster(o *Overview) {
 	b.addJSON("nodes.json", o.Nodes)
 	b.addJSON("events.json", o.Events)
 	b.addJSON("traffic.json", o.Traffic)
-	vdis := VDIsOf(o.Map, o.Usage)
+	vdis := manage.VDIsOf(o.Map, o.Usage)
 	for i := range vdis {
 		vdis[i].Attributes, vdis[i].Encryption = nil, withoutKey(vdis[i].Encryption)
 	}
@@ -98,15 +98,15 @@ func (b *bundle) addCluster(o *Overview) {
 	}{o.Map.Nodes, o.Map.Groups, o.Map.Sessions})
 }
 
-func withoutKey(e *Encryption) *Encryption {
+func withoutKey(e *manage.Encryption) *manage.Encryption {
 	if e == nil {
 		return nil
 	}
-	return &Encryption{Cipher: e.Cipher}
+	return &manage.Encryption{Cipher: e.Cipher}
 }
 
 // addNode adds the files of one node, which it requests like those of any other.
-func (b *bundle) addNode(ctx context.Context, c *Client, n *Node, cpuSeconds int) {
+func (b *bundle) addNode(ctx context.Context, c *manage.Client, n *manage.Node, cpuSeconds int) {
 	dir := "nodes/" + strings.NewReplacer(":", "_", "/", "_", "[", "", "]", "").Replace(n.Addr()) + "/"
 	if n.Self == nil {
 		b.add(dir, nil, fmt.Errorf("%s; attach the output of `journalctl -u sheep` from that machine", n.Fault))

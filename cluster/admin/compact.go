@@ -44,17 +44,17 @@ func (s *Server) encodingRoutes() []route {
 
 // compactVDI has every primary go once through the objects of a family. A group whose primary
 // changes meanwhile gets another pass.
-func (s *Server) compactVDI(m *manage.Manager, ctx context.Context, r manage.VDIRequest) (VDI, error) {
+func (s *Server) compactVDI(m *manage.Manager, ctx context.Context, r manage.VDIRequest) (manage.VDI, error) {
 	_, err := m.Compactable(ctx, r.Name)
 	if err == nil {
 		_, err = m.AwaitCopies(ctx, r)
 	}
 	if err != nil {
-		return VDI{}, err
+		return manage.VDI{}, err
 	}
 	v, err := m.Compactable(ctx, r.Name) // in its new pool
 	if err != nil {
-		return VDI{}, err
+		return manage.VDI{}, err
 	}
 	c := &compaction{s: s, root: v.Root, left: map[state.GroupID]bool{}, what: "Groups of " + r.Name + " encoded", progress: m.Observer.Progress}
 	for _, g := range s.node.Map().PoolGroups(v.Pool) {
@@ -68,7 +68,7 @@ func (s *Server) compactVDI(m *manage.Manager, ctx context.Context, r manage.VDI
 		c.pass(ctx)
 	}
 	if err := cmp.Or(context.Cause(ctx), c.err()); err != nil {
-		return VDI{}, err
+		return manage.VDI{}, err
 	}
 	return m.GetVDI(ctx, r)
 }
@@ -96,7 +96,7 @@ func (c *compaction) pass(ctx context.Context) {
 		}
 	}
 	done := int64(c.total - len(c.left))
-	monitor.Each(slices.DeleteFunc(monitor.NodesOf(m), func(n Node) bool { return led[n.ID] == nil }), func(_ int, n *Node) {
+	monitor.Each(slices.DeleteFunc(monitor.NodesOf(m), func(n manage.Node) bool { return led[n.ID] == nil }), func(_ int, n *manage.Node) {
 		own := int64(0)
 		part, err := c.ask(ctx, n, led[n.ID], func(step manage.Step) {
 			c.mu.Lock()
@@ -117,7 +117,7 @@ func (c *compaction) pass(ctx context.Context) {
 	})
 }
 
-func (c *compaction) ask(ctx context.Context, n *Node, groups []uint32, progress func(manage.Step)) (part compacted, err error) {
+func (c *compaction) ask(ctx context.Context, n *manage.Node, groups []uint32, progress func(manage.Step)) (part compacted, err error) {
 	r, o := compactRequest{Root: c.root, Groups: groups}, manage.Observer{Progress: progress}
 	if n.ID == c.s.node.ID() {
 		return c.s.compactGroups(&manage.Manager{Observer: o}, ctx, r)
@@ -148,7 +148,7 @@ func (s *Server) compactGroups(m *manage.Manager, ctx context.Context, r compact
 	if r.Root == 0 || r.Root > state.MaxVid || len(r.Groups) == 0 {
 		return part, manage.Malformed("a root of 1 to %d and at least one group are needed", state.MaxVid)
 	}
-	err := s.can.Compact(ctx, r.Root, r.Groups, func(e CheckEvent) {
+	err := s.can.Compact(ctx, r.Root, r.Groups, func(e manage.CheckEvent) {
 		if e.Finding != "" {
 			part.Problems = append(part.Problems, e.Finding)
 		}
@@ -168,7 +168,7 @@ func (l local) Footprints(ctx context.Context, all bool) (manage.Footprints, err
 	m, sum := l.s.node.Map(), l.s.can.Footprints()
 	var mu sync.Mutex
 	var failed error
-	monitor.Each(monitor.NodesOf(m), func(_ int, n *Node) {
+	monitor.Each(monitor.NodesOf(m), func(_ int, n *manage.Node) {
 		if !all || n.Primaries == 0 || n.ID == l.s.node.ID() {
 			return
 		}

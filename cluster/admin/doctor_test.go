@@ -23,7 +23,7 @@ import (
 
 // expectFindings runs the doctor. Each of want is "SEVERITY CHECK: TEXT", where TEXT is a part of a
 // finding or of the summary.
-func expectFindings(t *testing.T, ctx context.Context, c *admin.Client, want ...string) manage.DoctorReport {
+func expectFindings(t *testing.T, ctx context.Context, c *manage.Client, want ...string) manage.DoctorReport {
 	t.Helper()
 	report, err := c.Doctor(ctx, manage.DoctorRequest{})
 	if err != nil {
@@ -85,7 +85,7 @@ func TestDoctorFindsFaultsOfACluster(t *testing.T) {
 		w.Machine(2).Kill()
 		w.Until(time.Minute, "the node is down", func() bool {
 			st, _ := c.Status(w.Ctx)
-			return st.Is == admin.Degraded
+			return st.Is == manage.Degraded
 		})
 		expect("warning status: n2:7000 was not examined", "warning restarts: guests would pause", "warning redundancy: ", "ok round-trip: at most")
 	})
@@ -145,7 +145,7 @@ type oddNode struct {
 	odd bool
 }
 
-func (n oddNode) Self() admin.Self {
+func (n oddNode) Self() manage.Self {
 	self := n.LocalNode.Self()
 	if n.odd {
 		self.Version = "other"
@@ -179,7 +179,7 @@ func (oddNode) Options() map[string]any    { return map[string]any{"zone": "rack
 func (oddNode) Log(context.Context) []byte { return []byte("a line of the log") }
 
 // startOdd starts three nodes, and returns a client of the first, which is odd.
-func startOdd(t *testing.T) (*admintest.Cluster, *admin.Client) {
+func startOdd(t *testing.T) (*admintest.Cluster, *manage.Client) {
 	var listeners []net.Listener
 	var addrs []string
 	for range 3 {
@@ -197,7 +197,7 @@ func startOdd(t *testing.T) (*admintest.Cluster, *admin.Client) {
 		go s.Serve(l)
 		t.Cleanup(func() { s.Shutdown(t.Context()) })
 	}
-	c := admin.NewClient(addrs[0])
+	c := manage.NewClient(addrs[0])
 	t.Cleanup(c.Close)
 	return cluster, c
 }

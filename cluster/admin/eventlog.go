@@ -83,7 +83,7 @@ func (s *Server) eventLog(ctx context.Context, m *state.Map, f events.Filter) ma
 	ctx, cancel := context.WithTimeout(ctx, fanOutWait)
 	defer cancel()
 	var mu sync.Mutex
-	monitor.Each(monitor.NodesOf(m), func(_ int, n *Node) {
+	monitor.Each(monitor.NodesOf(m), func(_ int, n *manage.Node) {
 		if n.UUID == s.node.UUID() {
 			return
 		}

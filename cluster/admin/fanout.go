@@ -13,6 +13,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/sheepdog-go/sheepdog/cluster/manage"
 	"github.com/sheepdog-go/sheepdog/cluster/monitor"
 	"github.com/sheepdog-go/sheepdog/cluster/state"
 	"github.com/sheepdog-go/sheepdog/internal/wait"
@@ -21,7 +22,7 @@ import (
 const fanOutWait = monitor.AskWait
 
 // peer returns the client of another node, made once.
-func (s *Server) peer(addr string) *Client {
+func (s *Server) peer(addr string) *manage.Client {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	c := s.peers[addr]
@@ -34,12 +35,12 @@ func (s *Server) peer(addr string) *Client {
 
 // allUsage sums what VDIs hold over all nodes that are primary of something. A node that does not
 // answer makes it fail: a sum that lacks a part looks like a true one.
-func (l local) allUsage(ctx context.Context) (Usage, error) {
+func (l local) allUsage(ctx context.Context) (manage.Usage, error) {
 	nodes := monitor.NodesOf(l.s.node.Map())
-	sum := Usage{}
+	sum := manage.Usage{}
 	var mu sync.Mutex
 	var failed error
-	monitor.Each(nodes, func(_ int, n *Node) {
+	monitor.Each(nodes, func(_ int, n *manage.Node) {
 		if n.Primaries == 0 {
 			return
 		}
@@ -56,7 +57,7 @@ func (l local) allUsage(ctx context.Context) (Usage, error) {
 	return sum, failed
 }
 
-func (l local) usageOf(ctx context.Context, n *Node) (Usage, error) {
+func (l local) usageOf(ctx context.Context, n *manage.Node) (manage.Usage, error) {
 	if n.ID == l.s.node.ID() {
 		return l.s.node.Usage(), nil
 	}
@@ -67,12 +68,12 @@ func (l local) usageOf(ctx context.Context, n *Node) (Usage, error) {
 
 // postCheck streams the check of this node's primaries, or of everybody's.
 func (s *Server) postCheck(w http.ResponseWriter, r *http.Request) (any, error) {
-	var req CheckRequest
+	var req manage.CheckRequest
 	if err := json.NewDecoder(http.MaxBytesReader(w, r.Body, bodyBytesMax)).Decode(&req); err != nil && !errors.Is(err, io.EOF) {
 		return nil, refuse(fs.ErrInvalid, "invalid request body: %v", err)
 	}
 	w.Header().Set("Content-Type", "application/jsonl")
-	err := local{s}.CheckScope(r.Context(), r.URL.Query().Get("self") != "", &req, func(e CheckEvent) {
+	err := local{s}.CheckScope(r.Context(), r.URL.Query().Get("self") != "", &req, func(e manage.CheckEvent) {
 		json.NewEncoder(w).Encode(e)
 		http.NewResponseController(w).Flush()
 	})
@@ -80,12 +81,12 @@ func (s *Server) postCheck(w http.ResponseWriter, r *http.Request) (any, error) 
 }
 
 // CheckScope calls event for one event at a time.
-func (l local) CheckScope(ctx context.Context, self bool, q *CheckRequest, event func(CheckEvent)) error {
+func (l local) CheckScope(ctx context.Context, self bool, q *manage.CheckRequest, event func(manage.CheckEvent)) error {
 	if !l.s.node.Map().Formatted() {
 		return l.s.errNoMap()
 	}
 	var mu sync.Mutex
-	serial := func(e CheckEvent) {
+	serial := func(e manage.CheckEvent) {
 		mu.Lock()
 		defer mu.Unlock()
 		event(e)
@@ -107,7 +108,7 @@ const (
 
 // checkAll has every node check its primaries. Groups that nobody checked, because no primary
 // serves them now, are an error.
-func (l local) checkAll(ctx context.Context, root uint32, event func(CheckEvent)) {
+func (l local) checkAll(ctx context.Context, root uint32, event func(manage.CheckEvent)) {
 	self := l.s.node.ID()
 	var missing []uint32 // none: all, in the first pass
 	for range checkPasses {
@@ -117,7 +118,7 @@ func (l local) checkAll(ctx context.Context, root uint32, event func(CheckEvent)
 			left[uint32(g.ID)] = len(missing) == 0 || slices.Contains(missing, uint32(g.ID))
 		}
 		var mu sync.Mutex // guards left
-		counted := func(e CheckEvent) {
+		counted := func(e manage.CheckEvent) {
 			mu.Lock()
 			for _, id := range e.Checked {
 				left[id] = false
@@ -125,14 +126,14 @@ func (l local) checkAll(ctx context.Context, root uint32, event func(CheckEvent)
 			mu.Unlock()
 			event(e)
 		}
-		monitor.Each(monitor.NodesOf(m), func(i int, n *Node) {
+		monitor.Each(monitor.NodesOf(m), func(i int, n *manage.Node) {
 			switch {
 			case n.ID == self:
-				l.checkSelf(ctx, &CheckRequest{Groups: missing, Root: root}, counted)
+				l.checkSelf(ctx, &manage.CheckRequest{Groups: missing, Root: root}, counted)
 			case n.Primaries == 0:
 			default:
-				if err := l.s.peer(n.Addr()).CheckScope(ctx, true, &CheckRequest{Groups: missing, Root: root}, counted); err != nil {
-					event(CheckEvent{Node: n.ID, Error: fmt.Sprintf("check the groups of %s: %v", n.Addr(), err), End: true})
+				if err := l.s.peer(n.Addr()).CheckScope(ctx, true, &manage.CheckRequest{Groups: missing, Root: root}, counted); err != nil {
+					event(manage.CheckEvent{Node: n.ID, Error: fmt.Sprintf("check the groups of %s: %v", n.Addr(), err), End: true})
 				}
 			}
 		})
@@ -149,12 +150,12 @@ func (l local) checkAll(ctx context.Context, root uint32, event func(CheckEvent)
 			return
 		}
 	}
-	event(CheckEvent{Node: self, Error: fmt.Sprintf("%d groups were not checked: they have no primary now", len(missing)), End: true})
+	event(manage.CheckEvent{Node: self, Error: fmt.Sprintf("%d groups were not checked: they have no primary now", len(missing)), End: true})
 }
 
-func (l local) checkSelf(ctx context.Context, r *CheckRequest, event func(CheckEvent)) {
+func (l local) checkSelf(ctx context.Context, r *manage.CheckRequest, event func(manage.CheckEvent)) {
 	id := l.s.node.ID()
-	mine := func(e CheckEvent) { e.Node = id; event(e) }
+	mine := func(e manage.CheckEvent) { e.Node = id; event(e) }
 	var err error
 	if l.s.can.CheckFamily != nil && r.Root != 0 {
 		err = l.s.can.CheckFamily(ctx, r.Root, r.Groups, mine)
@@ -162,10 +163,10 @@ func (l local) checkSelf(ctx context.Context, r *CheckRequest, event func(CheckE
 		err = l.s.node.Check(ctx, r.Groups, mine)
 	}
 	if err != nil {
-		event(CheckEvent{Node: id, Error: err.Error(), End: true})
+		event(manage.CheckEvent{Node: id, Error: err.Error(), End: true})
 		return
 	}
-	event(CheckEvent{Node: id, End: true})
+	event(manage.CheckEvent{Node: id, End: true})
 }
 
 // postShutdown tells every node to stop, this one last, so that it can still say how it went.
@@ -182,7 +183,7 @@ func (s *Server) postShutdown(_ http.ResponseWriter, r *http.Request) (any, erro
 	nodes := monitor.NodesOf(s.node.Map())
 	faults := make([]error, len(nodes))
 	self := s.node.ID()
-	monitor.Each(nodes, func(i int, n *Node) {
+	monitor.Each(nodes, func(i int, n *manage.Node) {
 		if n.ID == self {
 			return
 		}
@@ -197,7 +198,7 @@ func (s *Server) postShutdown(_ http.ResponseWriter, r *http.Request) (any, erro
 		}
 	})
 	s.node.Stop()
-	return Done{OK: true}, errors.Join(faults...)
+	return manage.Done{OK: true}, errors.Join(faults...)
 }
 
 // startingWait bounds how long a node that is down, by the map, is waited for.
@@ -205,7 +206,7 @@ const startingWait = time.Second
 
 // stopStarting stops a node that the map calls down and that is just starting: it would wait for
 // the others for ever. If another cluster's node has its address by now, that one is left alone.
-func (s *Server) stopStarting(ctx context.Context, n *Node) {
+func (s *Server) stopStarting(ctx context.Context, n *manage.Node) {
 	ctx, cancel := context.WithTimeout(ctx, startingWait)
 	defer cancel()
 	if answer, err := s.peer(n.Addr()).Node(ctx); err == nil && answer.UUID == n.UUID {

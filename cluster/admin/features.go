@@ -26,7 +26,7 @@ type Features struct {
 	// LastLevel is the level that another node's program supported when it was last met, or 0.
 	LastLevel func(uuid string) int
 	// JoinTargets returns the outcome for each address of the node's --join.
-	JoinTargets func() []JoinTarget
+	JoinTargets func() []manage.JoinTarget
 	// Clones returns the addresses of other nodes that run with this node's identity.
 	Clones func() []string
 	// DiskDoubt says why a directory may be the wrong one to add as a drive; "": no doubt.
@@ -34,12 +34,12 @@ type Features struct {
 	// SetVNodes returns nil once the node serves with this weight.
 	SetVNodes func(ctx context.Context, vnodes int) error
 	// Drives measures the drives that work; nil: none is ever found slow.
-	Drives func() []DriveMeter
+	Drives func() []monitor.DriveMeter
 	// CheckFamily is LocalNode.Check for the objects with one root vid; nil: all are checked.
-	CheckFamily func(ctx context.Context, root uint32, only []uint32, event func(CheckEvent)) error
+	CheckFamily func(ctx context.Context, root uint32, only []uint32, event func(manage.CheckEvent)) error
 	// Compact encodes the objects with one root vid now, in those of the groups that the node is
 	// primary of. It reports as CheckFamily does.
-	Compact func(ctx context.Context, root uint32, groups []uint32, event func(CheckEvent)) error
+	Compact func(ctx context.Context, root uint32, groups []uint32, event func(manage.CheckEvent)) error
 	// Footprints are those of the groups that the node is primary of, in a new map.
 	Footprints func() manage.Footprints
 
@@ -74,8 +74,8 @@ type Features struct {
 
 // Path is one of several ways to a node.
 type Path struct {
-	To      string  // host:port
-	Network Network // connects over this path alone
+	To      string         // host:port
+	Network manage.Network // connects over this path alone
 }
 
 func (f Features) withDefaults() Features {

@@ -28,7 +28,7 @@ func (s *Server) getHealth(_ http.ResponseWriter, r *http.Request) (any, error) 
 		return nil, fmt.Errorf("this node has no lease and is not serving (%s)", why)
 	}
 	if d == nil {
-		return Done{OK: true}, nil
+		return manage.Done{OK: true}, nil
 	}
 	return Healthy{true, *d}, nil
 }
@@ -38,10 +38,10 @@ func (s *Server) getCondition(http.ResponseWriter, *http.Request) (any, error) {
 	if d := s.monitor.Condition(); d != nil {
 		return *d, nil
 	}
-	return Told{Is: Joining, Text: "this node was just started"}, nil
+	return manage.Told{Is: manage.Joining, Text: "this node was just started"}, nil
 }
 
 // hopeless says that nothing can be agreed on until a person has done something.
-func hopeless(is Condition) bool {
-	return is == NoMajority || is == NoRoomToVote || is == Superseded || is == Forked || is == Rescuing
+func hopeless(is manage.Condition) bool {
+	return is == manage.NoMajority || is == manage.NoRoomToVote || is == manage.Superseded || is == manage.Forked || is == manage.Rescuing
 }

@@ -144,7 +144,7 @@ func (s *Server) refusal(c *access.Caller, e audit.Entry, err error) error {
 	}
 	s.gate.Record(c, e, err)
 	if stranger {
-		return refuse(ErrUnauthenticated, "%v", err)
+		return refuse(manage.ErrUnauthenticated, "%v", err)
 	}
 	return err
 }
@@ -232,7 +232,7 @@ func visible(ctx context.Context, m *state.Map) *state.Map {
 }
 
 // visibleUsage leaves out the disks that the caller may not see.
-func (s *Server) visibleUsage(ctx context.Context, u Usage) Usage {
+func (s *Server) visibleUsage(ctx context.Context, u manage.Usage) manage.Usage {
 	if below(ctx, access.Reader) != nil {
 		view := visible(ctx, s.node.Map())
 		u = maps.Clone(u)

@@ -106,7 +106,7 @@ func withBody[In any](limit time.Duration, f func(context.Context, In) (any, err
 				return nil, err
 			}
 		}
-		ctx, cancel := context.WithTimeoutCause(r.Context(), limit, ErrNoAnswer)
+		ctx, cancel := context.WithTimeoutCause(r.Context(), limit, manage.ErrNoAnswer)
 		defer cancel()
 		return f(ctx, in)
 	}

@@ -22,7 +22,7 @@ func (s *Server) postUpgrade(_ http.ResponseWriter, r *http.Request) (any, error
 	if !m.Formatted() {
 		return nil, s.errNoMap()
 	}
-	ctx, cancel := context.WithTimeoutCause(r.Context(), proposeWait, ErrNoAnswer)
+	ctx, cancel := context.WithTimeoutCause(r.Context(), proposeWait, manage.ErrNoAnswer)
 	defer cancel()
 	nodes := s.monitor.Nodes(ctx)
 	l := monitor.LevelsOf(m, nodes)
@@ -55,7 +55,7 @@ func (s *Server) postUpgrade(_ http.ResponseWriter, r *http.Request) (any, error
 }
 
 // confirmAbsent refuses to raise the level without some nodes, unless the request has force.
-func confirmAbsent(r *http.Request, nodes []Node, level int) error {
+func confirmAbsent(r *http.Request, nodes []manage.Node, level int) error {
 	var flags struct {
 		Force bool `query:"force"`
 	}

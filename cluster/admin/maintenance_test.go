@@ -12,7 +12,6 @@ import (
 	"time"
 
 	"github.com/sheepdog-go/sheepdog/cluster/access"
-	"github.com/sheepdog-go/sheepdog/cluster/admin"
 	"github.com/sheepdog-go/sheepdog/cluster/manage"
 	"github.com/sheepdog-go/sheepdog/cluster/state"
 	"github.com/sheepdog-go/sheepdog/tests/world"
@@ -22,7 +21,7 @@ import (
 type routes struct {
 	t   *testing.T
 	ctx context.Context
-	c   *admin.Client
+	c   *manage.Client
 }
 
 // send checks a request's error code ("": none), and decodes its result into v, which may be nil.

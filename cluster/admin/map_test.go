@@ -13,7 +13,7 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/sheepdog-go/sheepdog/cluster/admin"
+	"github.com/sheepdog-go/sheepdog/cluster/manage"
 	"github.com/sheepdog-go/sheepdog/cluster/state"
 )
 
@@ -62,7 +62,7 @@ func TestAMapMayTakeItsTime(t *testing.T) {
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				a := admin.NewClientOn(mapSender{c.tell}, "node:7000")
+				a := manage.NewClientOn(mapSender{c.tell}, "node:7000")
 				defer a.Close()
 				begun := time.Now()
 				m, err := a.Map(context.Background())
@@ -75,7 +75,7 @@ func TestAMapMayTakeItsTime(t *testing.T) {
 					}
 					return
 				}
-				var broken *admin.ConnError
+				var broken *manage.ConnError
 				if !errors.As(err, &broken) || !strings.Contains(err.Error(), c.want) {
 					t.Errorf("%v", err)
 				}
@@ -130,7 +130,7 @@ func TestForceMayNameEveryGroup(t *testing.T) {
 	if _, err := a.Propose(ctx, &state.Command{Force: force}); err != nil {
 		t.Error(err)
 	}
-	if err := a.Check(ctx, false, []uint32{1}, func(admin.CheckEvent) {}); err != nil {
+	if err := a.Check(ctx, false, []uint32{1}, func(manage.CheckEvent) {}); err != nil {
 		t.Error(err)
 	}
 }

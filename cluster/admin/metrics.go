@@ -10,6 +10,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus/collectors"
 	"github.com/prometheus/client_golang/prometheus/promhttp"
 
+	"github.com/sheepdog-go/sheepdog/cluster/manage"
 	"github.com/sheepdog-go/sheepdog/cluster/monitor"
 )
 
@@ -72,7 +73,7 @@ func (c collector) Collect(ch chan<- prometheus.Metric) {
 	gauge(descVoters, float64(len(c.node.Voters())))
 	gauge(descIndex, float64(m.Index))
 	gauge(descEpoch, float64(m.Epoch))
-	h := HealthOf(m)
+	h := manage.HealthOf(m)
 	for _, s := range []struct {
 		name  string
 		count int

@@ -3,6 +3,7 @@ package admin
 import (
 	"github.com/prometheus/client_golang/prometheus"
 
+	"github.com/sheepdog-go/sheepdog/cluster/manage"
 	"github.com/sheepdog-go/sheepdog/cluster/monitor"
 )
 
@@ -48,7 +49,7 @@ func (c clusterCollector) Collect(ch chan<- prometheus.Metric) {
 	gauge(descRescues, float64(len(m.Rescues)))
 	gauge(descLed, number(c.node.Leader() != ""))
 	if d := c.monitor.Condition(); d != nil {
-		for _, is := range Conditions {
+		for _, is := range manage.Conditions {
 			gauge(descIs, number(is == d.Is), string(is))
 		}
 	}

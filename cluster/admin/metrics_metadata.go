@@ -1,6 +1,9 @@
 package admin
 
-import "github.com/prometheus/client_golang/prometheus"
+import (
+	"github.com/prometheus/client_golang/prometheus"
+	"github.com/sheepdog-go/sheepdog/cluster/manage"
+)
 
 var (
 	descMetadata = prometheus.NewDesc("sheepdog_metadata_problem",
@@ -11,9 +14,9 @@ var (
 		[]string{"what"}, nil)
 )
 
-func collectMetadata(ch chan<- prometheus.Metric, m *Metadata) {
+func collectMetadata(ch chan<- prometheus.Metric, m *manage.Metadata) {
 	if m == nil {
-		m = &Metadata{}
+		m = &manage.Metadata{}
 	}
 	for problem, is := range map[string]bool{"fetching": m.Fetching != "", "damaged": m.Damage != "", "map-differs": len(m.Different) > 0} {
 		ch <- prometheus.MustNewConstMetric(descMetadata, prometheus.GaugeValue, number(is), problem)

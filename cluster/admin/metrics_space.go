@@ -7,6 +7,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 
 	"github.com/sheepdog-go/sheepdog/cluster/manage"
+	"github.com/sheepdog-go/sheepdog/cluster/monitor"
 	"github.com/sheepdog-go/sheepdog/cluster/state"
 )
 
@@ -60,7 +61,7 @@ func (c outlookCollector) Collect(ch chan<- prometheus.Metric) {
 	}
 }
 
-func (g gauges) assessment(a *Assessment, self state.NodeID) {
+func (g gauges) assessment(a *monitor.Assessment, self state.NodeID) {
 	sent := map[[4]string]bool{} // a repeated series would fail the whole scrape
 	for _, f := range a.Findings {
 		if labels := [4]string{string(f.Code), string(f.Severity), f.Subject.Label(), f.Label()}; !sent[labels] {
@@ -99,7 +100,7 @@ func (g gauges) space(s manage.Space) {
 	}
 }
 
-func (g gauges) drives(self *Self) {
+func (g gauges) drives(self *manage.Self) {
 	for _, d := range self.Disks {
 		slow := false
 		for _, s := range self.SlowDrives {

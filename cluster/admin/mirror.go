@@ -20,11 +20,11 @@ func (s *Server) mirrorRoutes() []route {
 	type m = *manage.Manager
 	const operator = access.Operator
 	reported := operation(s, "POST /v1/mirrors/{set}/report", "reportMirror", access.Client, "For sheep mirror run: report the outcome of a round",
-		func(_ m, ctx context.Context, r manage.MirrorReport) (Done, error) {
+		func(_ m, ctx context.Context, r manage.MirrorReport) (manage.Done, error) {
 			if err := s.mayMirror(ctx, r.Set); err != nil {
-				return Done{}, err
+				return manage.Done{}, err
 			}
-			return Done{OK: true}, s.noteMirror(ctx, r)
+			return manage.Done{OK: true}, s.noteMirror(ctx, r)
 		})
 	reported.harmless = true
 	return []route{
@@ -92,7 +92,7 @@ func (s *Server) noteMirror(ctx context.Context, r manage.MirrorReport) error {
 		return nil
 	}
 	r.Self = true
-	monitor.Each(monitor.NodesOf(m), func(_ int, n *Node) {
+	monitor.Each(monitor.NodesOf(m), func(_ int, n *manage.Node) {
 		if n.UUID != s.node.UUID() && m.Node(n.ID).Up {
 			ctx, cancel := context.WithTimeout(ctx, mirrorPassWait)
 			defer cancel()

@@ -11,7 +11,6 @@ import (
 	"time"
 
 	"github.com/sheepdog-go/sheepdog/cluster/access"
-	"github.com/sheepdog-go/sheepdog/cluster/admin"
 	"github.com/sheepdog-go/sheepdog/cluster/manage"
 	"github.com/sheepdog-go/sheepdog/cluster/state"
 	"github.com/sheepdog-go/sheepdog/cluster/trust"
@@ -143,7 +142,7 @@ func TestMirrorRolesByHTTP(t *testing.T) {
 }
 
 // peerClient is a client of the user b, whose only grant is for the set shop.
-func peerClient(t *testing.T, w *world.World, r routes) *admin.Client {
+func peerClient(t *testing.T, w *world.World, r routes) *manage.Client {
 	var made manage.UserToken
 	r.send("POST /v1/users", `{"user":"b"}`, "", &made)
 	r.send("POST /v1/users/b/grant", `{"right":"mirror","patterns":["shop"]}`, "", nil)
@@ -157,7 +156,7 @@ func peerClient(t *testing.T, w *world.World, r routes) *admin.Client {
 	}
 	cert := &tls.Certificate{Certificate: [][]byte{signed.Certificate}, PrivateKey: token.Key}
 	dialer := trust.NewDialer(trust.DialerConfig{Authority: w.Machine(0).Node().Trust().Authority(), Certificate: cert, Net: w.Net.Host("b")})
-	return admin.NewClientOn(dialer, r.c.Addr())
+	return manage.NewClientOn(dialer, r.c.Addr())
 }
 
 func TestTheOtherSiteCanChangeNothingByAnyRoute(t *testing.T) {

@@ -49,9 +49,9 @@ func (rt *route) describe(r *openapi3.Reflector) error {
 		op.AddReqStructure(rt.in, openapi.WithContentType("application/json"))
 	}
 	op.AddRespStructure(rt.out, openapi.WithHTTPStatus(http.StatusOK), openapi.WithContentType(cmp.Or(rt.media, "application/json")))
-	op.AddRespStructure(Error{}, func(u *openapi.ContentUnit) { u.IsDefault, u.Description = true, "The request failed" })
+	op.AddRespStructure(manage.Error{}, func(u *openapi.ContentUnit) { u.IsDefault, u.Description = true, "The request failed" })
 	if rt.conditional {
-		op.AddRespStructure(Error{}, func(u *openapi.ContentUnit) {
+		op.AddRespStructure(manage.Error{}, func(u *openapi.ContentUnit) {
 			u.HTTPStatus, u.Description = http.StatusPreconditionFailed, "If-Match does not hold, and nothing was changed; the code is changed"
 		})
 	}

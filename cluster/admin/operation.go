@@ -235,7 +235,7 @@ func (l local) Propose(ctx context.Context, cmd *state.Command) (state.Result, e
 	return l.s.propose(ctx, cmd)
 }
 
-func (l local) Status(ctx context.Context) (Status, error) {
+func (l local) Status(ctx context.Context) (manage.Status, error) {
 	st := l.s.monitor.Status(ctx)
 	if ofTenant(ctx) {
 		st = st.ForTenant(visible(ctx, l.s.node.Map()))
@@ -250,11 +250,11 @@ func (l local) getStatus(_ http.ResponseWriter, r *http.Request) (any, error) {
 	return l.Status(r.Context())
 }
 
-func (l local) Nodes(ctx context.Context) ([]Node, error) {
+func (l local) Nodes(ctx context.Context) ([]manage.Node, error) {
 	return withBlocked(l.s.node.Map(), l.s.monitor.Nodes(ctx)), nil
 }
 
-func (l local) TestDrives(ctx context.Context) ([]Node, error) {
+func (l local) TestDrives(ctx context.Context) ([]manage.Node, error) {
 	nodes, err := l.Nodes(ctx)
 	l.s.doctor.TestDrives(ctx, nodes)
 	return nodes, err
@@ -267,9 +267,9 @@ func (l local) getNodes(_ http.ResponseWriter, r *http.Request) (any, error) {
 	return l.Nodes(r.Context())
 }
 
-func (l local) Node(context.Context) (Node, error) { return l.s.monitor.ThisNode(), nil }
+func (l local) Node(context.Context) (manage.Node, error) { return l.s.monitor.ThisNode(), nil }
 
-func (l local) Usage(ctx context.Context, all bool) (Usage, error) {
+func (l local) Usage(ctx context.Context, all bool) (manage.Usage, error) {
 	if !all {
 		return l.s.visibleUsage(ctx, l.s.node.Usage()), nil
 	}

@@ -23,22 +23,22 @@ type Overview struct {
 	Time    time.Time
 	Self    string // the UUID of the node that gathered it
 	Map     *state.Map
-	Status  Status
-	Nodes   []Node
-	Resync  map[state.NodeID]Progress
+	Status  manage.Status
+	Nodes   []manage.Node
+	Resync  map[state.NodeID]manage.Progress
 	Needed  map[state.NodeID]string // why guests would pause if a node stopped now
-	Usage   Usage                   // nil: a node did not tell its part
+	Usage   manage.Usage            // nil: a node did not tell its part
 	Traffic map[string]traffic.Load // by VDI
 	Events  []Event                 // Log as a reader may see it
 	Log     []events.Entry          // the latest events, newest first; see events.Public
 
-	vdis func() []VDI
+	vdis func() []manage.VDI
 }
 
 // VDIs lists the VDIs of the map. The readers of an Overview share the list, too.
-func (o *Overview) VDIs() []VDI {
+func (o *Overview) VDIs() []manage.VDI {
 	if o.vdis == nil {
-		return VDIsOf(o.Map, o.Usage)
+		return manage.VDIsOf(o.Map, o.Usage)
 	}
 	return o.vdis()
 }
@@ -105,8 +105,8 @@ func (s *Server) gather(ctx context.Context) *Overview {
 	wg.Wait()
 	o.Events = released(o.Log)
 	o.Status = s.monitor.StatusOf(m, o.Nodes, o.Traffic)
-	o.vdis = sync.OnceValue(func() []VDI {
-		return s.healthOfVDIs(m, o.Nodes, manage.Living(m)).AddTo(m, footprints.AddTo(m, VDIsOf(m, o.Usage)))
+	o.vdis = sync.OnceValue(func() []manage.VDI {
+		return s.healthOfVDIs(m, o.Nodes, manage.Living(m)).AddTo(m, footprints.AddTo(m, manage.VDIsOf(m, o.Usage)))
 	})
 	o.Resync = s.monitor.Progress(m, manage.ShardGroupsOf(o.Nodes)...)
 	o.Needed = needed(m, o.Nodes)
@@ -114,7 +114,7 @@ func (s *Server) gather(ctx context.Context) *Overview {
 }
 
 // needed finds the nodes that cannot stop now without a pause for guests, and says why.
-func needed(m *state.Map, nodes []Node) map[state.NodeID]string {
+func needed(m *state.Map, nodes []manage.Node) map[state.NodeID]string {
 	why := map[state.NodeID]string{}
 	if !m.Formatted() {
 		return why
@@ -154,5 +154,5 @@ func (s *Server) postTraffic(w http.ResponseWriter, r *http.Request) (any, error
 		return nil, refuse(fs.ErrNotExist, "there is no VDI %.255q", report.VDI)
 	}
 	s.traffic.Counter(v).Add(&report)
-	return Done{OK: true}, nil
+	return manage.Done{OK: true}, nil
 }

@@ -38,7 +38,7 @@ func (p pulls) routes() []route {
 		{pattern: "GET /v1/pull/{set}/stream", id: "streamRound", need: access.Client, strict: true, answer: p.getRoundStream, media: "application/octet-stream",
 			summary: "For the other site: the changes of one VDI in a round",
 			query:   []param{{"origin", "of the round's snapshot"}, {"base", "the origin of a snapshot that the caller has"}, {"from", "the first object"}}},
-		{pattern: "POST /v1/pull/{set}/confirm", id: "confirmRound", need: access.Client, harmless: true, strict: true, answer: p.postConfirm, in: manage.ConfirmRequest{}, out: Done{},
+		{pattern: "POST /v1/pull/{set}/confirm", id: "confirmRound", need: access.Client, harmless: true, strict: true, answer: p.postConfirm, in: manage.ConfirmRequest{}, out: manage.Done{},
 			summary: "For the other site: it has received a round, or has found a conflict"},
 		{pattern: "POST /v1/pull/{set}/digests", id: "digestRound", need: access.Client, harmless: true, strict: true, answer: p.postDigests, in: manage.DigestRequest{}, out: manage.Digests{},
 			summary: "For the other site: the digests of a range of one VDI in a round"},
@@ -73,7 +73,7 @@ func (p pulls) postOffer(w http.ResponseWriter, r *http.Request) (any, error) {
 	if err := body(w, r, &in); err != nil {
 		return nil, err
 	}
-	ctx, cancel := context.WithTimeoutCause(r.Context(), offerWait, ErrNoAnswer)
+	ctx, cancel := context.WithTimeoutCause(r.Context(), offerWait, manage.ErrNoAnswer)
 	defer cancel()
 	return p.s.can.Pull.Offer(ctx, p.site(), in)
 }
@@ -86,7 +86,7 @@ func (p pulls) postConfirm(w http.ResponseWriter, r *http.Request) (any, error) 
 	if err := body(w, r, &in); err != nil {
 		return nil, err
 	}
-	return Done{OK: true}, p.s.can.Pull.Confirm(r.Context(), p.site(), in)
+	return manage.Done{OK: true}, p.s.can.Pull.Confirm(r.Context(), p.site(), in)
 }
 
 func (p pulls) postDigests(w http.ResponseWriter, r *http.Request) (any, error) {
@@ -111,7 +111,7 @@ func compared[In, Out any](p pulls, w http.ResponseWriter, r *http.Request, in I
 	if !ok {
 		return nil, errors.New("this node cannot compare VDIs")
 	}
-	ctx, cancel := context.WithTimeoutCause(r.Context(), offerWait, ErrNoAnswer)
+	ctx, cancel := context.WithTimeoutCause(r.Context(), offerWait, manage.ErrNoAnswer)
 	defer cancel()
 	return answer(source, ctx, m, in)
 }
@@ -203,7 +203,7 @@ func (p pulls) unwritten(ctx context.Context, m *state.Map, vdis []*state.VDI) m
 	defer cancel()
 	var mu sync.Mutex
 	written, examined := map[uint32]bool{}, map[state.GroupID]bool{}
-	monitor.Each(monitor.NodesOf(m), func(_ int, n *Node) {
+	monitor.Each(monitor.NodesOf(m), func(_ int, n *manage.Node) {
 		var w manage.Written
 		if n.ID == p.s.node.ID() {
 			w = p.written(q)

@@ -7,6 +7,7 @@ import (
 	"net/http"
 
 	"github.com/sheepdog-go/sheepdog/cluster/access"
+	"github.com/sheepdog-go/sheepdog/cluster/manage"
 	"github.com/sheepdog-go/sheepdog/cluster/rescue"
 	"github.com/sheepdog-go/sheepdog/cluster/state"
 )
@@ -29,11 +30,11 @@ func (s *Server) rescueRoutes() []route {
 	return []route{
 		{pattern: "GET /v1/rescue", id: "previewRescue", need: access.Administrator, strict: true, answer: rescuing(s, getRescue), out: rescue.Preview{},
 			summary: "What a rescue of a cluster without a quorum would keep and lose"},
-		{pattern: "POST /v1/rescue", id: "rescue", need: access.Administrator, strict: true, answer: rescuing(s, s.postRescue), in: RescueRequest{}, out: Done{},
+		{pattern: "POST /v1/rescue", id: "rescue", need: access.Administrator, strict: true, answer: rescuing(s, s.postRescue), in: manage.RescueRequest{}, out: manage.Done{},
 			summary: "Continue a cluster without a quorum from its survivors, which restart"},
-		{pattern: "POST /v1/rescue/join", id: "joinRescue", need: access.Administrator, strict: true, answer: rescuing(s, postRescueJoin), out: Done{},
+		{pattern: "POST /v1/rescue/join", id: "joinRescue", need: access.Administrator, strict: true, answer: rescuing(s, postRescueJoin), out: manage.Done{},
 			summary: "Move this node of the old cluster to the rescued one; it restarts, and may lose writes"},
-		{pattern: "POST /v1/rescue/cancel", id: "cancelRescue", need: access.Administrator, strict: true, answer: rescuing(s, postRescueCancel), out: RescueCancelled{},
+		{pattern: "POST /v1/rescue/cancel", id: "cancelRescue", need: access.Administrator, strict: true, answer: rescuing(s, postRescueCancel), out: manage.RescueCancelled{},
 			summary: "Return waiting and superseded nodes to the old cluster"},
 		{pattern: "GET /v1/rescue/undo", id: "previewUndoRescue", need: access.Administrator, strict: true, answer: s.undoRescue(true), out: rescue.Undo{},
 			summary: "What returning this rescued node to the old cluster would discard"},
@@ -54,21 +55,21 @@ func rescuing[In any](s *Server, f func(context.Context, Rescuer, In) (any, erro
 
 func getRescue(ctx context.Context, n Rescuer, _ struct{}) (any, error) { return n.RescuePreview(ctx) }
 
-func (s *Server) postRescue(ctx context.Context, n Rescuer, q RescueRequest) (any, error) {
+func (s *Server) postRescue(ctx context.Context, n Rescuer, q manage.RescueRequest) (any, error) {
 	if len(q.Survivors) == 0 {
 		return nil, refuse(fs.ErrInvalid, "name the survivors, as GET /v1/rescue lists them")
 	}
 	note(ctx, fmt.Sprintf("survivors %v", q.Survivors))
-	return Done{OK: true}, s.ordered(ctx, "rescue", "rescue the cluster", n.Rescue(ctx, q.Survivors))
+	return manage.Done{OK: true}, s.ordered(ctx, "rescue", "rescue the cluster", n.Rescue(ctx, q.Survivors))
 }
 
 func postRescueJoin(ctx context.Context, n Rescuer, _ struct{}) (any, error) {
-	return Done{OK: true}, n.RescueJoin(ctx)
+	return manage.Done{OK: true}, n.RescueJoin(ctx)
 }
 
 func postRescueCancel(ctx context.Context, n Rescuer, _ struct{}) (any, error) {
 	addrs, err := n.RescueCancel(ctx)
-	return RescueCancelled{Nodes: append([]string{}, addrs...)}, err
+	return manage.RescueCancelled{Nodes: append([]string{}, addrs...)}, err
 }
 
 func (s *Server) undoRescue(dryRun bool) func(http.ResponseWriter, *http.Request) (any, error) {

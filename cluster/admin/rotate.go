@@ -21,7 +21,7 @@ const rotateWait = 90 * time.Second
 
 func (s *Server) rotateRoute() route {
 	return route{pattern: "POST /v1/security/rotate", id: "rotateAuthority", need: access.Administrator, strict: true,
-		answer: s.postRotate, in: manage.RotateRequest{}, out: Security{},
+		answer: s.postRotate, in: manage.RotateRequest{}, out: manage.Security{},
 		summary: "Replace the certificate authority, or continue an interrupted rotation",
 		query:   []param{{"force", "1: continue where the answer would be the code unconfirmed"}}}
 }
@@ -36,7 +36,7 @@ func (s *Server) postRotate(w http.ResponseWriter, r *http.Request) (any, error)
 			return nil, err
 		}
 	}
-	ctx, cancel := context.WithTimeoutCause(r.Context(), rotateWait, ErrNoAnswer)
+	ctx, cancel := context.WithTimeoutCause(r.Context(), rotateWait, manage.ErrNoAnswer)
 	defer cancel()
 	if err := bind(r, &flags); err != nil {
 		return nil, err

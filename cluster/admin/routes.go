@@ -9,6 +9,7 @@ import (
 
 	"github.com/sheepdog-go/sheepdog/cluster/access"
 	"github.com/sheepdog-go/sheepdog/cluster/manage"
+	"github.com/sheepdog-go/sheepdog/cluster/monitor"
 	"github.com/sheepdog-go/sheepdog/cluster/state"
 )
 
@@ -46,7 +47,7 @@ type param struct{ name, help string }
 // Healthy is the answer of /v1/health.
 type Healthy struct {
 	OK bool `json:"ok"`
-	Told
+	manage.Told
 }
 
 // routes is the whole API.
@@ -56,21 +57,21 @@ func (s *Server) routes() []route {
 
 func (s *Server) clusterRoutes() []route {
 	return []route{
-		{pattern: "GET /v1/status", id: "getStatus", need: access.Reader, tenants: true, answer: local{s}.getStatus, out: Status{},
+		{pattern: "GET /v1/status", id: "getStatus", need: access.Reader, tenants: true, answer: local{s}.getStatus, out: manage.Status{},
 			query:   []param{{"short", "1: during trouble, findings have at most their best remedy"}},
 			summary: "The cluster's status and the next step, gathered from all nodes"},
-		{pattern: "GET /v1/condition", id: "getCondition", need: access.Reader, answer: s.getCondition, out: Told{},
+		{pattern: "GET /v1/condition", id: "getCondition", need: access.Reader, answer: s.getCondition, out: manage.Told{},
 			summary: "The cluster's condition as this node sees it; responds immediately"},
-		{pattern: "GET /v1/findings", id: "getFindings", need: access.Reader, answer: s.getFindings, out: Assessment{}, strict: true,
+		{pattern: "GET /v1/findings", id: "getFindings", need: access.Reader, answer: s.getFindings, out: monitor.Assessment{}, strict: true,
 			summary: "The findings of the leader's latest assessment, without remedies; responds immediately"},
 		{pattern: "GET /v1/space", id: "getSpace", need: access.Reader, tenants: true, answer: s.getSpace, out: manage.Space{}, strict: true,
 			summary: "How much more can be written to VDIs, by pool, and what limits it",
 			query: []param{{"copies", "only for VDIs with so many copies, even if there are none yet"}, {"class", "likewise for a drive class"},
 				{"code", "likewise for an erasure code such as 4:2"}, {"compress", "likewise with or without compression"}}},
-		{pattern: "GET /v1/nodes", id: "listNodes", need: access.Reader, answer: local{s}.getNodes, out: []Node{},
+		{pattern: "GET /v1/nodes", id: "listNodes", need: access.Reader, answer: local{s}.getNodes, out: []manage.Node{},
 			query:   []param{{"test-drives", "1: each node first writes and syncs a few blocks on each drive; see driveFault"}},
 			summary: "All nodes with their drives"},
-		{pattern: "GET /v1/recovery", id: "getRecovery", need: access.Reader, answer: s.afterStart(s.getRecovery), out: []Recovery{},
+		{pattern: "GET /v1/recovery", id: "getRecovery", need: access.Reader, answer: s.afterStart(s.getRecovery), out: []manage.Recovery{},
 			summary: "The nodes that are resyncing, and their progress"},
 		{pattern: "GET /v1/events", id: "listEvents", need: access.Reader, answer: s.getEvents, out: []Event{},
 			summary: "The latest events, newest first"},
@@ -79,7 +80,7 @@ func (s *Server) clusterRoutes() []route {
 		{pattern: "GET /v1/vdi-health", id: "getVDIHealth", need: access.Client, answer: s.afterStart(s.getVDIHealth), out: manage.VDIHealth{}, strict: true,
 			summary: "The health of VDIs and snapshots, by VDI id",
 			query:   []param{{"vdi", "only the VDI with this name, and its snapshots"}}},
-		{pattern: "GET /v1/usage", id: "getUsage", need: access.Client, answer: s.afterStart(s.getUsage), out: Usage{},
+		{pattern: "GET /v1/usage", id: "getUsage", need: access.Client, answer: s.afterStart(s.getUsage), out: manage.Usage{},
 			summary: "Bytes by VDI id, in the groups that this node is primary of",
 			query:   []param{{"all", "1: the sum over all nodes"}}},
 		{pattern: "GET /v1/map", id: "getMap", need: access.Client, answer: s.getMap, media: "*/*",
@@ -87,34 +88,34 @@ func (s *Server) clusterRoutes() []route {
 			query:   []param{{"after", "wait up to 25 s for a map newer than this index"}, {"vdi", "only this VDI and its family"}}},
 		{pattern: "POST /v1/propose", id: "propose", need: access.Client, answer: s.postPropose, in: state.Command{}, out: state.Result{},
 			summary: "Propose a change to the cluster map; a refusal has status 200 and a code other than 0"},
-		{pattern: "POST /v1/format", id: "format", need: access.Administrator, answer: withBody(formatWait, s.postFormat), in: FormatRequest{}, out: manage.Formatted{},
+		{pattern: "POST /v1/format", id: "format", need: access.Administrator, answer: withBody(formatWait, s.postFormat), in: manage.FormatRequest{}, out: manage.Formatted{},
 			summary: "Create a cluster from the nodes that have found each other"},
-		{pattern: "POST /v1/check", id: "check", need: access.Operator, answer: s.afterStart(s.postCheck), in: CheckRequest{}, out: CheckEvent{}, media: "application/jsonl",
+		{pattern: "POST /v1/check", id: "check", need: access.Operator, answer: s.afterStart(s.postCheck), in: manage.CheckRequest{}, out: manage.CheckEvent{}, media: "application/jsonl",
 			summary: "Compare all replicas and repair bad blocks; streams its progress",
 			query:   []param{{"self", "1: only the groups that this node is primary of"}}},
-		{pattern: "POST /v1/upgrade", id: "upgrade", need: access.Operator, answer: s.postUpgrade, out: Levels{},
+		{pattern: "POST /v1/upgrade", id: "upgrade", need: access.Operator, answer: s.postUpgrade, out: manage.Levels{},
 			query:   []param{{"force", "1: continue where the answer would be the code unconfirmed"}},
 			summary: "Raise the cluster's level"},
-		{pattern: "POST /v1/shutdown", id: "shutdown", need: access.Operator, answer: s.afterStart(s.postShutdown), out: Done{},
+		{pattern: "POST /v1/shutdown", id: "shutdown", need: access.Operator, answer: s.afterStart(s.postShutdown), out: manage.Done{},
 			summary: "Stop all nodes"},
 	}
 }
 
 func (s *Server) nodeRoutes() []route {
 	return []route{
-		{pattern: "GET /v1/node", id: "getNode", need: access.Client, answer: s.getNode, out: Node{},
+		{pattern: "GET /v1/node", id: "getNode", need: access.Client, answer: s.getNode, out: manage.Node{},
 			summary: "This node: its role, drives and counters"},
 		{pattern: "GET /v1/health", id: "getHealth", need: access.Reader, metrics: true, answer: s.getHealth, out: Healthy{},
 			summary: "Status 200 while this node serves, otherwise 500"},
-		{pattern: "POST /v1/stop", id: "stopNode", need: access.Operator, answer: s.postStop, out: Done{},
+		{pattern: "POST /v1/stop", id: "stopNode", need: access.Operator, answer: s.postStop, out: manage.Done{},
 			summary: "Stop this node"},
-		{pattern: "PUT /v1/node/vnodes", id: "setVNodes", need: access.Operator, answer: withBody(proposeWait, s.putVNodes), in: manage.VNodesRequest{}, out: Done{},
+		{pattern: "PUT /v1/node/vnodes", id: "setVNodes", need: access.Operator, answer: withBody(proposeWait, s.putVNodes), in: manage.VNodesRequest{}, out: manage.Done{},
 			summary: "Change the share of a node that runs with --vnodes, until it restarts"},
-		{pattern: "POST /v1/disk/add", id: "addDisk", need: access.Operator, answer: withBody(proposeWait, s.postDiskAdd), in: DiskRequest{}, out: Done{},
+		{pattern: "POST /v1/disk/add", id: "addDisk", need: access.Operator, answer: withBody(proposeWait, s.postDiskAdd), in: manage.DiskRequest{}, out: manage.Done{},
 			summary: "Add a directory to this node as a drive"},
-		{pattern: "POST /v1/disk/doubt", id: "doubtDisk", need: access.Operator, harmless: true, answer: withBody(proposeWait, s.postDiskDoubt), in: DiskRequest{}, out: DiskDoubt{},
+		{pattern: "POST /v1/disk/doubt", id: "doubtDisk", need: access.Operator, harmless: true, answer: withBody(proposeWait, s.postDiskDoubt), in: manage.DiskRequest{}, out: manage.DiskDoubt{},
 			summary: "Check whether a directory looks like an empty mount point"},
-		{pattern: "POST /v1/disk/remove", id: "removeDisk", need: access.Administrator, answer: s.afterStart(withBody(proposeWait, s.postDiskRemove)), in: DiskRequest{}, out: Done{},
+		{pattern: "POST /v1/disk/remove", id: "removeDisk", need: access.Administrator, answer: s.afterStart(withBody(proposeWait, s.postDiskRemove)), in: manage.DiskRequest{}, out: manage.Done{},
 			summary: "Start removing a drive of this node"},
 		{pattern: "GET /metrics", id: "getMetrics", need: access.Reader, metrics: true, serve: s.metrics.ServeHTTP, media: "text/plain",
 			summary: "This node's metrics for Prometheus"},
@@ -160,12 +161,12 @@ func (s *Server) mux() *http.ServeMux {
 	for path, list := range methods {
 		mux.HandleFunc(path, func(w http.ResponseWriter, r *http.Request) {
 			w.Header().Set("Allow", strings.Join(list, ", "))
-			writeJSON(w, r, http.StatusMethodNotAllowed, &Error{Code: manage.NoRoute, Text: fmt.Sprintf("%.100s takes %s, not %.20s", r.URL.Path, strings.Join(list, " or "), r.Method)})
+			writeJSON(w, r, http.StatusMethodNotAllowed, &manage.Error{Code: manage.NoRoute, Text: fmt.Sprintf("%.100s takes %s, not %.20s", r.URL.Path, strings.Join(list, " or "), r.Method)})
 		})
 	}
 	mux.HandleFunc("GET /v1/{$}", s.guard(route{pattern: "GET /v1/", id: "listRoutes", need: access.Client}, s.listRoutes))
 	mux.HandleFunc("/", func(w http.ResponseWriter, r *http.Request) {
-		writeJSON(w, r, http.StatusNotFound, &Error{Code: manage.NoRoute, Text: fmt.Sprintf("there is no route %.100s: GET /v1 lists all", r.URL.Path)})
+		writeJSON(w, r, http.StatusNotFound, &manage.Error{Code: manage.NoRoute, Text: fmt.Sprintf("there is no route %.100s: GET /v1 lists all", r.URL.Path)})
 	})
 	return mux
 }

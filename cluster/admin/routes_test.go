@@ -12,11 +12,11 @@ import (
 	"github.com/getkin/kin-openapi/openapi3filter"
 	"github.com/getkin/kin-openapi/routers/legacy"
 
-	"github.com/sheepdog-go/sheepdog/cluster/admin"
+	"github.com/sheepdog-go/sheepdog/cluster/manage"
 )
 
 // call sends a request such as "GET /v1/status", and returns the answer with its body.
-func call(t *testing.T, c *admin.Client, request, body string) (*http.Response, []byte) {
+func call(t *testing.T, c *manage.Client, request, body string) (*http.Response, []byte) {
 	t.Helper()
 	method, path, _ := strings.Cut(request, " ")
 	req, err := http.NewRequest(method, "http://"+c.Addr()+path, strings.NewReader(body))

@@ -49,7 +49,7 @@ func (s *Server) vdiRoutes() []route {
 		operation(s, "GET /v1/vdis/{name}/history", "getHistory", client, "List all snapshots of a VDI, with how much changed", m.GetHistory),
 		operation(s, "GET /v1/vdis/{name}/history/{time}", "getSnapshotAt", client, "Find the snapshot that shows a VDI at a time (RFC 3339)", m.SnapshotAt),
 
-		{pattern: "GET /v1/trash", id: "listTrash", need: access.Reader, tenants: true, strict: true, answer: s.getTrash, out: []TrashItem{},
+		{pattern: "GET /v1/trash", id: "listTrash", need: access.Reader, tenants: true, strict: true, answer: s.getTrash, out: []manage.TrashItem{},
 			summary: "List the trash, oldest first", query: []param{{"vdi", "only the items of this name"}}},
 		operation(s, "DELETE /v1/trash/{id}", "purgeTrash", operator, "Destroy an item of the trash", m.PurgeTrash, forTenants),
 		operation(s, "POST /v1/vdis/{name}/undelete", "undelete", operator, "Bring a VDI or a snapshot back from the trash", m.Undelete, asks, long, forTenants),
@@ -61,7 +61,7 @@ func (s *Server) vdiRoutes() []route {
 			func(_ m, ctx context.Context, r manage.TopRequest) ([]manage.BusyVDI, error) {
 				return s.monitor.Top(ctx, visible(ctx, s.node.Map()), r)
 			}, forTenants),
-		{pattern: "POST /v1/traffic", id: "reportTraffic", need: client, harmless: true, answer: s.postTraffic, in: traffic.Report{}, out: Done{},
+		{pattern: "POST /v1/traffic", id: "reportTraffic", need: client, harmless: true, answer: s.postTraffic, in: traffic.Report{}, out: manage.Done{},
 			summary: "For sheep-nbd: add its requests to this node's metrics"},
 	}
 }

@@ -42,24 +42,24 @@ type LocalNode interface {
 	// Propose returns nil once the command's result is known.
 	Propose(ctx context.Context, cmd *state.Command) (state.Result, error)
 	// Format returns nil once the cluster is formatted and its nodes know.
-	Format(ctx context.Context, r FormatRequest) error
+	Format(ctx context.Context, r manage.FormatRequest) error
 	// Met are the nodes that gossip knows, this one among them: who a format would make a cluster
 	// of.
-	Met() []Peer
+	Met() []monitor.Peer
 	// Leader is the raft leader's address, "" if unknown.
 	Leader() string
 	// Voters are the uuids of the nodes that vote in raft, as this node knows.
 	Voters() []string
 	// Self is what only this node knows; it must not take long.
-	Self() Self
+	Self() manage.Self
 	// ResyncBytes is how much this node has copied to others since its start, to bring them up to
 	// date.
 	ResyncBytes() uint64
 	// Usage is what VDIs hold on the groups that this node is primary of.
-	Usage() Usage
+	Usage() manage.Usage
 	// Check compares the replicas of all groups (of those in only, if any) that this node is
 	// primary of, and repairs what is bad. It returns nil when it came to the end, findings or not.
-	Check(ctx context.Context, only []uint32, event func(CheckEvent)) error
+	Check(ctx context.Context, only []uint32, event func(manage.CheckEvent)) error
 	// AddDisk takes a directory in as another disk; nil once it is the node's.
 	AddDisk(ctx context.Context, dir string) error
 	// RemoveDisk begins to move a disk's groups to others; Self shows how far that is.
@@ -86,7 +86,7 @@ type Server struct {
 	http *http.Server
 	gate *access.Gate
 	door Door
-	dial func(addr string) *Client // to other nodes
+	dial func(addr string) *manage.Client // to other nodes
 
 	connections *connlimit.Table
 
@@ -105,12 +105,12 @@ type Server struct {
 	tenantReads sync.Mutex // all tenants together read the event log's files once at a time
 
 	mu    sync.Mutex // guards peers
-	peers map[string]*Client
+	peers map[string]*manage.Client
 }
 
 // Config is what a Server needs beside its node. Zero means the default.
 type Config struct {
-	Network  Network          // to other nodes; TCP
+	Network  manage.Network   // to other nodes; TCP
 	Logger   *slog.Logger     // slog.Default
 	Metrics  []Metrics        // more for /metrics
 	Traffic  *traffic.Table   // where the node counts its clients' requests; an empty one
@@ -130,16 +130,16 @@ func NewServer(node LocalNode, log *slog.Logger, also ...Metrics) *Server {
 }
 
 // NewServerOn is NewServer for a node that reaches the others by n.
-func NewServerOn(n Network, node LocalNode, log *slog.Logger, also ...Metrics) *Server {
+func NewServerOn(n manage.Network, node LocalNode, log *slog.Logger, also ...Metrics) *Server {
 	return New(node, Config{Network: n, Logger: log, Metrics: also})
 }
 
 // New returns the API of node; Serve it.
 func New(node LocalNode, cfg Config) *Server {
 	log := cmp.Or(cfg.Logger, slog.Default())
-	s := &Server{node: node, can: cfg.Features.withDefaults(), log: log, gate: cfg.Gate, dial: NewClient, peers: map[string]*Client{}, data: cfg.Data, page: cfg.Page, traffic: cmp.Or(cfg.Traffic, new(traffic.Table))}
+	s := &Server{node: node, can: cfg.Features.withDefaults(), log: log, gate: cfg.Gate, dial: manage.NewClient, peers: map[string]*manage.Client{}, data: cfg.Data, page: cfg.Page, traffic: cmp.Or(cfg.Traffic, new(traffic.Table))}
 	if cfg.Network != nil {
-		s.dial = func(addr string) *Client { return NewClientOn(cfg.Network, addr) }
+		s.dial = func(addr string) *manage.Client { return manage.NewClientOn(cfg.Network, addr) }
 	}
 	s.connections, s.door = cfg.Connections, cfg.Door
 	s.monitor = monitor.New(node, s.can.forMonitor(monitor.Config{Log: log, Client: s.peer, Propose: s.agree, Measure: s.measure, Traffic: s.traffic,
@@ -208,7 +208,7 @@ func (s *Server) getMap(_ http.ResponseWriter, r *http.Request) (any, error) {
 
 func (s *Server) getNode(_ http.ResponseWriter, r *http.Request) (any, error) {
 	if below(r.Context(), access.Reader) != nil { // enough to choose a node
-		return Node{ID: s.node.ID(), Self: &Self{Lease: s.node.Self().Lease}}, nil
+		return manage.Node{ID: s.node.ID(), Self: &manage.Self{Lease: s.node.Self().Lease}}, nil
 	}
 	return s.monitor.ThisNode(), nil
 }
@@ -220,10 +220,10 @@ func (s *Server) getRecovery(_ http.ResponseWriter, r *http.Request) (any, error
 	}
 	m := s.node.Map()
 	progress := s.monitor.Progress(m, reports...)
-	rows := []Recovery{}
+	rows := []manage.Recovery{}
 	for _, n := range monitor.NodesOf(m) {
 		if p, ok := progress[n.ID]; ok {
-			rows = append(rows, Recovery{Node: n, Progress: p})
+			rows = append(rows, manage.Recovery{Node: n, Progress: p})
 		}
 	}
 	return rows, nil
@@ -270,7 +270,7 @@ func (s *Server) agree(request context.Context, cmd *state.Command) (state.Resul
 	if no, ok := errors.AsType[*state.Error](cmp.Or(m.AdmitName(cmd), m.Admit(cmd))); ok {
 		return state.Result{Code: no.Code, Error: no.Text}, nil
 	}
-	ctx, cancel := context.WithTimeoutCause(request, proposeWait, fmt.Errorf("%w: is a majority of the voters up?", ErrNoAnswer))
+	ctx, cancel := context.WithTimeoutCause(request, proposeWait, fmt.Errorf("%w: is a majority of the voters up?", manage.ErrNoAnswer))
 	defer cancel()
 	result, err := s.node.Propose(ctx, cmd)
 	if err != nil {
@@ -282,7 +282,7 @@ func (s *Server) agree(request context.Context, cmd *state.Command) (state.Resul
 	return result, nil
 }
 
-func (s *Server) postFormat(ctx context.Context, f FormatRequest) (any, error) {
+func (s *Server) postFormat(ctx context.Context, f manage.FormatRequest) (any, error) {
 	if err := cmp.Or(f.Validate(), s.refuseFormat()); err != nil {
 		return nil, err
 	}
@@ -314,7 +314,7 @@ func (s *Server) postFormat(ctx context.Context, f FormatRequest) (any, error) {
 
 func (s *Server) postStop(http.ResponseWriter, *http.Request) (any, error) {
 	s.node.Stop()
-	return Done{OK: true}, nil
+	return manage.Done{OK: true}, nil
 }
 
 func (s *Server) putVNodes(ctx context.Context, r manage.VNodesRequest) (any, error) {
@@ -322,23 +322,23 @@ func (s *Server) putVNodes(ctx context.Context, r manage.VNodesRequest) (any, er
 		return nil, errors.ErrUnsupported
 	}
 	note(ctx, fmt.Sprint(r.VNodes))
-	return Done{OK: true}, s.can.SetVNodes(ctx, r.VNodes)
+	return manage.Done{OK: true}, s.can.SetVNodes(ctx, r.VNodes)
 }
 
-func (s *Server) postDiskAdd(ctx context.Context, d DiskRequest) (any, error) {
+func (s *Server) postDiskAdd(ctx context.Context, d manage.DiskRequest) (any, error) {
 	note(ctx, d.Disk)
-	return Done{OK: true}, s.node.AddDisk(ctx, d.Disk)
+	return manage.Done{OK: true}, s.node.AddDisk(ctx, d.Disk)
 }
 
-func (s *Server) postDiskDoubt(_ context.Context, d DiskRequest) (any, error) {
-	var answer DiskDoubt
+func (s *Server) postDiskDoubt(_ context.Context, d manage.DiskRequest) (any, error) {
+	var answer manage.DiskDoubt
 	if s.can.DiskDoubt != nil {
 		answer.Doubt = s.can.DiskDoubt(d.Disk)
 	}
 	return answer, nil
 }
 
-func (s *Server) postDiskRemove(ctx context.Context, d DiskRequest) (any, error) {
+func (s *Server) postDiskRemove(ctx context.Context, d manage.DiskRequest) (any, error) {
 	note(ctx, d.Disk)
 	if err := s.refuseLostDrive(ctx, d.Disk); err != nil {
 		return nil, err
@@ -349,10 +349,10 @@ func (s *Server) postDiskRemove(ctx context.Context, d DiskRequest) (any, error)
 			name = drive.Path
 		}
 	}
-	return Done{OK: true}, s.ordered(ctx, "removeDisk", "remove the drive "+name, s.node.RemoveDisk(d.Disk))
+	return manage.Done{OK: true}, s.ordered(ctx, "removeDisk", "remove the drive "+name, s.node.RemoveDisk(d.Disk))
 }
 
-func joinWords(faults []JoinTarget) string {
+func joinWords(faults []manage.JoinTarget) string {
 	var words []string
 	for _, t := range faults {
 		words = append(words, t.Addr+": "+t.Fault)

@@ -17,11 +17,12 @@ import (
 
 	"github.com/sheepdog-go/sheepdog/cluster/admin"
 	"github.com/sheepdog-go/sheepdog/cluster/admin/admintest"
+	"github.com/sheepdog-go/sheepdog/cluster/manage"
 	"github.com/sheepdog-go/sheepdog/cluster/state"
 )
 
 // start serves a made-up cluster of n nodes and returns clients of all.
-func start(t *testing.T, n int) (*admintest.Cluster, []*admin.Client) {
+func start(t *testing.T, n int) (*admintest.Cluster, []*manage.Client) {
 	t.Helper()
 	var listeners []net.Listener
 	var addrs []string
@@ -33,14 +34,14 @@ func start(t *testing.T, n int) (*admintest.Cluster, []*admin.Client) {
 		listeners, addrs = append(listeners, l), append(addrs, l.Addr().String())
 	}
 	c := admintest.New(addrs...)
-	var clients []*admin.Client
+	var clients []*manage.Client
 	for i, l := range listeners {
 		read := admin.NewLatency("read")
 		read.Observe(4096, 100*time.Microsecond, false)
 		s := admin.NewServer(c.Node(i), slog.New(slog.DiscardHandler), admin.Latencies{read}, admin.CertificateExpiry(func() time.Time { return time.Unix(4102444800, 0) }))
 		done := make(chan error, 1)
 		go func() { done <- s.Serve(l) }()
-		client := admin.NewClient(addrs[i])
+		client := manage.NewClient(addrs[i])
 		clients = append(clients, client)
 		t.Cleanup(func() {
 			client.Close()
@@ -56,9 +57,9 @@ func start(t *testing.T, n int) (*admintest.Cluster, []*admin.Client) {
 	return c, clients
 }
 
-func format(t *testing.T, c *admin.Client, copies int) {
+func format(t *testing.T, c *manage.Client, copies int) {
 	t.Helper()
-	if err := c.Format(t.Context(), admin.FormatRequest{Copies: copies, PGs: 64}); err != nil {
+	if err := c.Format(t.Context(), manage.FormatRequest{Copies: copies, PGs: 64}); err != nil {
 		t.Fatal(err)
 	}
 }
@@ -73,7 +74,7 @@ func TestUnformatted(t *testing.T) {
 	if err != nil || len(nodes) != 3 || nodes[2].Self == nil {
 		t.Errorf("nodes %+v, %v", nodes, err)
 	}
-	if err := clients[0].Check(t.Context(), false, nil, func(admin.CheckEvent) {}); !errors.Is(err, state.ErrUnformatted) {
+	if err := clients[0].Check(t.Context(), false, nil, func(manage.CheckEvent) {}); !errors.Is(err, state.ErrUnformatted) {
 		t.Errorf("check: %v", err)
 	}
 	if err := clients[0].Shutdown(t.Context()); !errors.Is(err, state.ErrUnformatted) {
@@ -83,13 +84,13 @@ func TestUnformatted(t *testing.T) {
 
 func TestFormatRefusals(t *testing.T) {
 	_, clients := start(t, 3)
-	for _, r := range []admin.FormatRequest{{}, {Copies: 4}, {Copies: 3, MinCopies: 4}, {Copies: 3, PGs: 100}, {Copies: -1}, {Copies: 3, PGs: 1 << 20}} {
+	for _, r := range []manage.FormatRequest{{}, {Copies: 4}, {Copies: 3, MinCopies: 4}, {Copies: 3, PGs: 100}, {Copies: -1}, {Copies: 3, PGs: 1 << 20}} {
 		if err := clients[0].Format(t.Context(), r); !errors.Is(err, fs.ErrInvalid) {
 			t.Errorf("format %+v: %v", r, err)
 		}
 	}
 	format(t, clients[0], 3)
-	if err := clients[0].Format(t.Context(), admin.FormatRequest{Copies: 3}); !errors.Is(err, state.ErrFormatted) {
+	if err := clients[0].Format(t.Context(), manage.FormatRequest{Copies: 3}); !errors.Is(err, state.ErrFormatted) {
 		t.Errorf("format again: %v", err)
 	}
 }
@@ -121,7 +122,7 @@ func TestStatusDegraded(t *testing.T) {
 func TestStatusSaysWhatRequestsWaitFor(t *testing.T) {
 	c, clients := start(t, 3)
 	format(t, clients[0], 3)
-	ask := func() admin.Status {
+	ask := func() manage.Status {
 		t.Helper()
 		st, err := clients[2].Status(t.Context())
 		if err != nil {
@@ -131,8 +132,8 @@ func TestStatusSaysWhatRequestsWaitFor(t *testing.T) {
 	}
 	missing := []string{"127.0.0.9:7000"}
 	at1 := clients[1].Addr()
-	c.SetWaits(0, admin.Wait{Disk: "a", For: "copies", Nodes: missing, Writes: 3, Groups: []uint32{4, 9}, Seconds: 12}, admin.Wait{Disk: "a", For: "answer", Nodes: []string{at1}, Writes: 2, Groups: []uint32{7}, Seconds: 30})
-	c.SetWaits(1, admin.Wait{Disk: "a", For: "copies", Nodes: missing, Writes: 2, Flushes: 1, Groups: []uint32{7}, Seconds: 31})
+	c.SetWaits(0, manage.Wait{Disk: "a", For: "copies", Nodes: missing, Writes: 3, Groups: []uint32{4, 9}, Seconds: 12}, manage.Wait{Disk: "a", For: "answer", Nodes: []string{at1}, Writes: 2, Groups: []uint32{7}, Seconds: 30})
+	c.SetWaits(1, manage.Wait{Disk: "a", For: "copies", Nodes: missing, Writes: 2, Flushes: 1, Groups: []uint32{7}, Seconds: 31})
 	st := ask()
 	if want := "degraded: 5 writes, 1 flush of a (3 groups, 4 among them): waiting for 31s, since too few copies are in sync; not in service: 127.0.0.9:7000"; st.State != "waiting" || st.Text != want || len(st.Waits) != 1 {
 		t.Errorf("%s %q, want %q; %+v", st.State, st.Text, want, st.Waits)
@@ -263,7 +264,7 @@ func TestCheckStreams(t *testing.T) {
 	c.SetFindings("object 1 differs")
 	var objects uint64
 	var findings []string
-	err := clients[1].Check(t.Context(), false, nil, func(e admin.CheckEvent) {
+	err := clients[1].Check(t.Context(), false, nil, func(e manage.CheckEvent) {
 		objects += e.Objects
 		if e.Finding != "" {
 			findings = append(findings, e.Finding)
@@ -299,7 +300,7 @@ func TestShutdownSparesStrangers(t *testing.T) {
 			stopped.Add(1)
 		}
 		asked.Add(1)
-		json.NewEncoder(w).Encode(admin.Node{ID: 3, UUID: "another's"})
+		json.NewEncoder(w).Encode(manage.Node{ID: 3, UUID: "another's"})
 	}))
 	defer stranger.Close()
 	c.Apply(&state.Command{Register: &state.Register{UUID: "ours", Addr: stranger.Listener.Addr().String(), VNodes: 64, Inc: 7, Boot: "boot"}})
@@ -398,8 +399,8 @@ func TestNoConnection(t *testing.T) {
 	}
 	addr := l.Addr().String()
 	l.Close()
-	var conn *admin.ConnError
-	_, err = admin.NewClient(addr).Status(t.Context())
+	var conn *manage.ConnError
+	_, err = manage.NewClient(addr).Status(t.Context())
 	if !errors.As(err, &conn) || err.Error() != "failed to connect to "+addr+": connection refused" {
 		t.Error(err)
 	}

@@ -21,7 +21,7 @@ var (
 		"Stripes with too few shards, in the groups that this node is primary of: waiting for holders, or lost by a forced recovery or to corruption.", []string{"state"}, nil)
 )
 
-func shardMetrics(self *Self, gauge func(*prometheus.Desc, float64, ...string)) {
+func shardMetrics(self *manage.Self, gauge func(*prometheus.Desc, float64, ...string)) {
 	sum := manage.SumShards(self.Shards)
 	gauge(descShardsMissing, float64(sum.Missing))
 	gauge(descStripesBad, float64(sum.Unreadable), "waiting")

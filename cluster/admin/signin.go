@@ -43,7 +43,7 @@ func (s *Server) sessionRoutes() []route {
 	return []route{
 		{pattern: "POST /v1/session", id: "signIn", need: access.Reader, tenants: true, strict: true, harmless: true, answer: s.postSession, out: SignIn{},
 			summary: "Trade the bearer token for a session key, as the status page does"},
-		{pattern: "DELETE /v1/session", id: "signOut", need: access.Client, strict: true, harmless: true, answer: s.deleteSession, out: Done{},
+		{pattern: "DELETE /v1/session", id: "signOut", need: access.Client, strict: true, harmless: true, answer: s.deleteSession, out: manage.Done{},
 			summary: "End the session whose key is the bearer token"},
 	}
 }
@@ -137,5 +137,5 @@ func (s *Server) deleteSession(_ http.ResponseWriter, r *http.Request) (any, err
 	}
 	s.sessions.end(key)
 	s.gate.Record(v.caller, audit.Entry{Kind: audit.Change, Action: "signOut"}, nil)
-	return Done{OK: true}, nil
+	return manage.Done{OK: true}, nil
 }

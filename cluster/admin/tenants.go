@@ -88,7 +88,7 @@ func (d deniedMover) deny(name string) error {
 }
 
 // measure is monitor.Config.Measure.
-func (s *Server) measure(ctx context.Context, m *state.Map) (Usage, manage.Footprints, error) {
+func (s *Server) measure(ctx context.Context, m *state.Map) (manage.Usage, manage.Footprints, error) {
 	usage, err := local{s}.Usage(ctx, true)
 	if err != nil {
 		return nil, nil, err
@@ -101,8 +101,8 @@ func (s *Server) measure(ctx context.Context, m *state.Map) (Usage, manage.Footp
 func (s *Server) tenantOverview(ctx context.Context) *Overview {
 	view := visible(ctx, s.node.Map())
 	usage := s.manager().KnownUsage(ctx, view)
-	list := s.manager().KnownFootprints(ctx, view, usage).AddTo(view, VDIsOf(view, usage))
-	return &Overview{Time: time.Now(), Map: view, vdis: func() []VDI { return list }}
+	list := s.manager().KnownFootprints(ctx, view, usage).AddTo(view, manage.VDIsOf(view, usage))
+	return &Overview{Time: time.Now(), Map: view, vdis: func() []manage.VDI { return list }}
 }
 
 func tenantDesc(name, help string, labels ...string) *prometheus.Desc {

@@ -7,6 +7,7 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 
+	"github.com/sheepdog-go/sheepdog/cluster/manage"
 	"github.com/sheepdog-go/sheepdog/cluster/state"
 )
 
@@ -14,7 +15,7 @@ func (s *Server) getTrash(_ http.ResponseWriter, r *http.Request) (any, error) {
 	return local{s}.Trash(r.Context(), r.URL.Query().Get("vdi"))
 }
 
-func (l local) Trash(ctx context.Context, name string) ([]TrashItem, error) {
+func (l local) Trash(ctx context.Context, name string) ([]manage.TrashItem, error) {
 	m, err := l.Map(ctx)
 	if err != nil {
 		return nil, err
@@ -23,7 +24,7 @@ func (l local) Trash(ctx context.Context, name string) ([]TrashItem, error) {
 	if name != "" {
 		items = m.TrashOf(name)
 	}
-	list := []TrashItem{}
+	list := []manage.TrashItem{}
 	if len(items) == 0 {
 		return list, nil
 	}
@@ -34,15 +35,15 @@ func (l local) Trash(ctx context.Context, name string) ([]TrashItem, error) {
 	return list, nil
 }
 
-func trashItemOf(m *state.Map, it state.TrashItem, usage Usage) TrashItem {
+func trashItemOf(m *state.Map, it state.TrashItem, usage manage.Usage) manage.TrashItem {
 	last := it.Last()
-	item := TrashItem{ID: it.ID, Name: it.Name, Kind: it.Kind, Size: last.Size, Deleted: last.Trash.Time,
-		Seconds: int64(m.TrashLeft(last.Trash).Seconds()), Snapshots: []Snapshot{}, Encryption: EncryptionOf(last)}
+	item := manage.TrashItem{ID: it.ID, Name: it.Name, Kind: it.Kind, Size: last.Size, Deleted: last.Trash.Time,
+		Seconds: int64(m.TrashLeft(last.Trash).Seconds()), Snapshots: []manage.Snapshot{}, Encryption: manage.EncryptionOf(last)}
 	var used uint64
 	for _, v := range it.VDIs {
 		used += usage[v.Vid]
 		if v.SnapID != 0 {
-			item.Snapshots = append(item.Snapshots, Snapshot{ID: v.SnapID, Tag: v.Tag, Size: v.Size, Taken: v.Frozen})
+			item.Snapshots = append(item.Snapshots, manage.Snapshot{ID: v.SnapID, Tag: v.Tag, Size: v.Size, Taken: v.Frozen})
 		}
 	}
 	if usage != nil {
@@ -53,7 +54,7 @@ func trashItemOf(m *state.Map, it state.TrashItem, usage Usage) TrashItem {
 
 // TrashBytes is the part of a node's usage that belongs to the trash. usage is called only if the
 // trash holds something.
-func TrashBytes(m *state.Map, usage func() Usage) (bytes uint64) {
+func TrashBytes(m *state.Map, usage func() manage.Usage) (bytes uint64) {
 	if !slices.ContainsFunc(m.VDIs, func(v *state.VDI) bool { return v.Trash != nil }) {
 		return 0
 	}

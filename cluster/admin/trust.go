@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/sheepdog-go/sheepdog/cluster/access"
+	"github.com/sheepdog-go/sheepdog/cluster/manage"
 	"github.com/sheepdog-go/sheepdog/cluster/state"
 	"github.com/sheepdog-go/sheepdog/cluster/trust"
 )
@@ -18,18 +19,18 @@ const JoinTokenLifeMax = 365 * 24 * time.Hour
 
 func (s *Server) trustRoutes() []route {
 	return []route{
-		{pattern: "GET /v1/security", id: "getSecurity", need: access.Reader, answer: s.getSecurity, out: Security{},
+		{pattern: "GET /v1/security", id: "getSecurity", need: access.Reader, answer: s.getSecurity, out: manage.Security{},
 			summary: "The cluster's TLS step, its certificate authority, and each node's certificate"},
-		{pattern: "POST /v1/security", id: "setSecurity", need: access.Administrator, answer: withBody(proposeWait, s.postSecurity), in: SecurityRequest{}, out: Security{},
+		{pattern: "POST /v1/security", id: "setSecurity", need: access.Administrator, answer: withBody(proposeWait, s.postSecurity), in: manage.SecurityRequest{}, out: manage.Security{},
 			summary: "Take the next step to secure an open cluster, or open or close NBD on loopback"},
 		s.rotateRoute(),
-		{pattern: "GET /v1/join-tokens", id: "listJoinTokens", need: access.Administrator, answer: s.getJoinTokens, out: []JoinToken{},
+		{pattern: "GET /v1/join-tokens", id: "listJoinTokens", need: access.Administrator, answer: s.getJoinTokens, out: []manage.JoinToken{},
 			summary: "The valid join tokens, without their secrets"},
-		{pattern: "POST /v1/join-tokens", id: "createJoinToken", need: access.Administrator, answer: withBody(proposeWait, s.postJoinToken), in: JoinTokenRequest{}, out: JoinToken{},
+		{pattern: "POST /v1/join-tokens", id: "createJoinToken", need: access.Administrator, answer: withBody(proposeWait, s.postJoinToken), in: manage.JoinTokenRequest{}, out: manage.JoinToken{},
 			summary: "Create a token with which nodes join"},
-		{pattern: "DELETE /v1/join-tokens/{id}", id: "deleteJoinToken", need: access.Administrator, answer: s.deleteJoinToken, out: Done{},
+		{pattern: "DELETE /v1/join-tokens/{id}", id: "deleteJoinToken", need: access.Administrator, answer: s.deleteJoinToken, out: manage.Done{},
 			summary: "Revoke a join token"},
-		{pattern: "POST /v1/join", id: "join", need: access.Administrator, answer: withBody(proposeWait, s.postJoin), in: JoinRequest{}, out: Done{},
+		{pattern: "POST /v1/join", id: "join", need: access.Administrator, answer: withBody(proposeWait, s.postJoin), in: manage.JoinRequest{}, out: manage.Done{},
 			summary: "Add this unformatted node to the cluster that issued a token"},
 	}
 }
@@ -49,14 +50,14 @@ func (s *Server) mayChangeTrust(ctx context.Context) error {
 }
 
 // Security is the cluster's step as this node knows it.
-func (s *Server) Security() *Security { return s.monitor.Security() }
+func (s *Server) Security() *manage.Security { return s.monitor.Security() }
 
 func (s *Server) getSecurity(_ http.ResponseWriter, r *http.Request) (any, error) {
 	return s.fullSecurity(r.Context()), nil
 }
 
 // fullSecurity is Security with the authority's certificate and the answers of all nodes.
-func (s *Server) fullSecurity(ctx context.Context) *Security {
+func (s *Server) fullSecurity(ctx context.Context) *manage.Security {
 	if s.can.Trust == nil || s.can.Trust.Trust() == nil {
 		return s.Security()
 	}
@@ -67,7 +68,7 @@ func (s *Server) fullSecurity(ctx context.Context) *Security {
 		sec.Authority += string(pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: t.Next.To}))
 	}
 	for _, r := range reports {
-		sec.Nodes = append(sec.Nodes, NodeSecurity{Addr: r.Addr, Key: r.Key, Until: r.Until, Plain: r.Plain, Fault: r.Fault,
+		sec.Nodes = append(sec.Nodes, manage.NodeSecurity{Addr: r.Addr, Key: r.Key, Until: r.Until, Plain: r.Plain, Fault: r.Fault,
 			Authority: r.Authority, APIUntil: r.APIUntil})
 	}
 	if below(ctx, access.Operator) == nil { // the others may not see the users
@@ -76,7 +77,7 @@ func (s *Server) fullSecurity(ctx context.Context) *Security {
 	return sec
 }
 
-func (s *Server) postSecurity(ctx context.Context, q SecurityRequest) (any, error) {
+func (s *Server) postSecurity(ctx context.Context, q manage.SecurityRequest) (any, error) {
 	if err := s.mayChangeTrust(ctx); err != nil {
 		return nil, err
 	}
@@ -92,7 +93,7 @@ func (s *Server) postSecurity(ctx context.Context, q SecurityRequest) (any, erro
 	return s.Security(), err
 }
 
-func (s *Server) setLoopback(ctx context.Context, q SecurityRequest) (any, error) {
+func (s *Server) setLoopback(ctx context.Context, q manage.SecurityRequest) (any, error) {
 	to := state.Loopback(q.Loopback)
 	if to != state.LoopbackOpen && to != state.LoopbackClosed || q.Step != "" || q.Authority != nil {
 		return nil, refuse(fs.ErrInvalid, "the field loopback takes open or closed, and goes with no step and no authority")
@@ -109,20 +110,20 @@ func (s *Server) setLoopback(ctx context.Context, q SecurityRequest) (any, error
 }
 
 func (s *Server) getJoinTokens(_ http.ResponseWriter, r *http.Request) (any, error) {
-	list := []JoinToken{}
+	list := []manage.JoinToken{}
 	m, err := s.newest(r.Context())
 	if err != nil || m.Trust == nil {
 		return list, err
 	}
 	for _, t := range m.Trust.Tokens {
 		if t.Uses > 0 && time.Now().Before(t.Until) {
-			list = append(list, JoinToken{ID: t.ID, Until: t.Until, Uses: t.Uses})
+			list = append(list, manage.JoinToken{ID: t.ID, Until: t.Until, Uses: t.Uses})
 		}
 	}
 	return list, nil
 }
 
-func (s *Server) postJoinToken(ctx context.Context, q JoinTokenRequest) (any, error) {
+func (s *Server) postJoinToken(ctx context.Context, q manage.JoinTokenRequest) (any, error) {
 	if err := s.mayChangeTrust(ctx); err != nil {
 		return nil, err
 	}
@@ -134,19 +135,19 @@ func (s *Server) postJoinToken(ctx context.Context, q JoinTokenRequest) (any, er
 	if err != nil {
 		return nil, err
 	}
-	return JoinToken{ID: token.ID, Until: until, Uses: uses, Token: token.Text()}, nil
+	return manage.JoinToken{ID: token.ID, Until: until, Uses: uses, Token: token.Text()}, nil
 }
 
 func (s *Server) deleteJoinToken(_ http.ResponseWriter, r *http.Request) (any, error) {
-	ctx, cancel := context.WithTimeoutCause(r.Context(), proposeWait, ErrNoAnswer)
+	ctx, cancel := context.WithTimeoutCause(r.Context(), proposeWait, manage.ErrNoAnswer)
 	defer cancel()
 	if err := s.mayChangeTrust(ctx); err != nil {
 		return nil, err
 	}
-	return Done{OK: true}, s.can.Trust.DeleteToken(ctx, r.PathValue("id"))
+	return manage.Done{OK: true}, s.can.Trust.DeleteToken(ctx, r.PathValue("id"))
 }
 
-func (s *Server) postJoin(ctx context.Context, q JoinRequest) (any, error) {
+func (s *Server) postJoin(ctx context.Context, q manage.JoinRequest) (any, error) {
 	token, err := trust.ParseToken(q.Token)
 	if err != nil {
 		return nil, err
@@ -159,10 +160,10 @@ func (s *Server) postJoin(ctx context.Context, q JoinRequest) (any, error) {
 	}
 	for m := s.node.Map(); !inService(m, s.node.UUID()); m = s.node.Map() {
 		if s.node.Wait(ctx, m.Index+1) != nil {
-			return nil, refuse(ErrNoAnswer, "this node is admitted but not in service yet, and keeps trying: check that the nodes can reach each other's ports, including gossip's")
+			return nil, refuse(manage.ErrNoAnswer, "this node is admitted but not in service yet, and keeps trying: check that the nodes can reach each other's ports, including gossip's")
 		}
 	}
-	return Done{OK: true}, nil
+	return manage.Done{OK: true}, nil
 }
 
 func inService(m *state.Map, uuid string) bool {

@@ -23,12 +23,12 @@ func (l local) VDIHealth(ctx context.Context, name string) (manage.VDIHealth, er
 	if len(vdis) == 0 {
 		return manage.VDIHealth{}, nil
 	}
-	nodes := slices.DeleteFunc(monitor.NodesOf(m), func(n Node) bool { return !m.Node(n.ID).Up })
+	nodes := slices.DeleteFunc(monitor.NodesOf(m), func(n manage.Node) bool { return !m.Node(n.ID).Up })
 	l.s.monitor.Ask(ctx, nodes)
 	return l.s.healthOfVDIs(m, nodes, vdis), nil
 }
 
-func (s *Server) healthOfVDIs(m *state.Map, nodes []Node, vdis []*state.VDI) manage.VDIHealth {
+func (s *Server) healthOfVDIs(m *state.Map, nodes []manage.Node, vdis []*state.VDI) manage.VDIHealth {
 	view, all := s.monitor.Assess(m, nodes), manage.VDIHealth{}
 	for _, v := range vdis {
 		all[v.Vid] = view.VDI(m.VDI(v.Vid)).String()
@@ -37,7 +37,7 @@ func (s *Server) healthOfVDIs(m *state.Map, nodes []Node, vdis []*state.VDI) man
 }
 
 // withBlocked says of each drained node why it cannot be removed.
-func withBlocked(m *state.Map, nodes []Node) []Node {
+func withBlocked(m *state.Map, nodes []manage.Node) []manage.Node {
 	for i := range nodes {
 		if n := &nodes[i]; n.Removal != nil && n.Removal.Busy == 0 {
 			if no := health.Try(manage.FactsOf(m, nodes, time.Now()), health.Op{Kind: health.RemoveNode, Subject: health.OfNode(n.ID)}).Refusal; no != nil {

@@ -10,7 +10,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/sheepdog-go/sheepdog/cluster/admin"
+	"github.com/sheepdog-go/sheepdog/cluster/manage"
 	"github.com/sheepdog-go/sheepdog/cluster/state"
 	"github.com/sheepdog-go/sheepdog/cluster/wire"
 	"github.com/sheepdog-go/sheepdog/tests/world"
@@ -38,10 +38,10 @@ func TestConditionsOfTrueNodes(t *testing.T) {
 		return switched{n, world.Direct(host, n), &noDetours}
 	}}
 	world.Run(t, o, func(t *testing.T, w *world.World) {
-		expect := func(m *world.Machine, is admin.Condition, next string) {
+		expect := func(m *world.Machine, is manage.Condition, next string) {
 			t.Helper()
-			var st admin.Status
-			var told admin.Told
+			var st manage.Status
+			var told manage.Told
 			w.Until(time.Minute, fmt.Sprintf("%s says %s", m.Host, is), func() bool {
 				st, _ = m.Admin().Status(w.Ctx)
 				told, _ = m.Admin().Condition(w.Ctx)
@@ -61,12 +61,12 @@ func TestConditionsOfTrueNodes(t *testing.T) {
 				return slices.Equal(slices.Collect(maps.Values(all)), []string{health})
 			})
 		}
-		expect(leader, admin.Running, "")
+		expect(leader, manage.Running, "")
 		expectVDI("healthy")
 		others[0].Kill()
-		expect(leader, admin.Degraded, "start "+others[0].Host+":7000")
+		expect(leader, manage.Degraded, "start "+others[0].Host+":7000")
 		leader.Kill()
-		expect(others[1], admin.NoMajority, "start ")
+		expect(others[1], manage.NoMajority, "start ")
 		if _, err := others[1].Admin().Map(w.Ctx); err == nil || !strings.Contains(err.Error(), "start ") {
 			t.Errorf("asked for the disks without a majority: %v", err)
 		}
@@ -80,18 +80,18 @@ func TestConditionsOfTrueNodes(t *testing.T) {
 		leader.Start()
 		others[0].Start()
 		w.Whole()
-		expect(others[1], admin.Running, "")
+		expect(others[1], manage.Running, "")
 		leader = w.Leader()
 		lonely := w.Others(leader)[0]
 		w.Net.Cut(leader.Host, lonely.Host)
 		w.Net.Cut(lonely.Host, leader.Host)
-		expect(lonely, admin.Detour, "repair the network between ")
+		expect(lonely, manage.Detour, "repair the network between ")
 		w.Net.HealAll()
-		expect(lonely, admin.Running, "")
+		expect(lonely, manage.Running, "")
 		noDetours.Store(true)
 		w.Net.Narrow(leader.Host, lonely.Host, 1200)
 		w.Net.Narrow(lonely.Host, leader.Host, 1200)
-		expect(lonely, admin.CutOff, "repair the network ")
+		expect(lonely, manage.CutOff, "repair the network ")
 	})
 }
 

@@ -12,8 +12,8 @@ import (
 
 	"github.com/hashicorp/raft"
 
-	"github.com/sheepdog-go/sheepdog/cluster/admin"
 	"github.com/sheepdog-go/sheepdog/cluster/consensus/memlog"
+	"github.com/sheepdog-go/sheepdog/cluster/manage"
 	"github.com/sheepdog-go/sheepdog/cluster/state"
 	"github.com/sheepdog-go/sheepdog/internal/app/daemon"
 	"github.com/sheepdog-go/sheepdog/tests/tier"
@@ -50,7 +50,7 @@ func TestFleet(t *testing.T) {
 			}
 		}
 		start(all - all/10)
-		if err := w.Machine(0).Admin().Format(w.Ctx, admin.FormatRequest{Copies: 3, PGs: 2048}); err != nil {
+		if err := w.Machine(0).Admin().Format(w.Ctx, manage.FormatRequest{Copies: 3, PGs: 2048}); err != nil {
 			t.Fatal(err)
 		}
 		settled(w, "formatted", 60*time.Second, func() bool { return fewest(w) == 3 })

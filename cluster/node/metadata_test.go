@@ -7,7 +7,7 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/sheepdog-go/sheepdog/cluster/admin"
+	"github.com/sheepdog-go/sheepdog/cluster/manage"
 	"github.com/sheepdog-go/sheepdog/cluster/state"
 	"github.com/sheepdog-go/sheepdog/internal/app/daemon"
 	"github.com/sheepdog-go/sheepdog/tests/world"
@@ -28,7 +28,7 @@ func written(w *world.World, name string) (check func(when string)) {
 	}
 }
 
-func metadataStatus(t *testing.T, w *world.World, asked *world.Machine) (admin.Status, string) {
+func metadataStatus(t *testing.T, w *world.World, asked *world.Machine) (manage.Status, string) {
 	t.Helper()
 	st, err := asked.Admin().Status(w.Ctx)
 	if err != nil || len(st.Metadata) != 1 {
@@ -121,7 +121,7 @@ func TestNodeWithoutItsLogDoesNotHelpADeposedLeader(t *testing.T) {
 		if now := old.Node().Map().Index; now != index || !forgets.Node().Fetching() {
 			t.Errorf("the deposed leader went from index %d to %d", index, now)
 		}
-		if st, _ := metadataStatus(t, w, old); st.Is != admin.NoMajority || !strings.Contains(st.Next, away.Host) {
+		if st, _ := metadataStatus(t, w, old); st.Is != manage.NoMajority || !strings.Contains(st.Next, away.Host) {
 			t.Errorf("the status is %q, next %q", st.Text, st.Next)
 		}
 		away.Start()

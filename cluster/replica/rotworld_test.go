@@ -11,7 +11,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/sheepdog-go/sheepdog/cluster/admin"
+	"github.com/sheepdog-go/sheepdog/cluster/manage"
 	"github.com/sheepdog-go/sheepdog/cluster/state"
 	"github.com/sheepdog-go/sheepdog/objstore"
 	"github.com/sheepdog-go/sheepdog/tests/world"
@@ -121,8 +121,8 @@ func TestLostTablesComeBackWhereTheyWere(t *testing.T) {
 
 // checked is what `sheep cluster check` gets to hear.
 func checked(w *world.World) (repaired, left uint64, findings []string) {
-	last := map[state.NodeID]admin.CheckEvent{}
-	if err := w.Machine(0).Admin().Check(w.Ctx, false, nil, func(e admin.CheckEvent) {
+	last := map[state.NodeID]manage.CheckEvent{}
+	if err := w.Machine(0).Admin().Check(w.Ctx, false, nil, func(e manage.CheckEvent) {
 		if e.Error != "" {
 			w.T.Errorf("node %d: %s", e.Node, e.Error)
 		}

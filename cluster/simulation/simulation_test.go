@@ -83,7 +83,7 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/sheepdog-go/sheepdog/cluster/admin"
+	"github.com/sheepdog-go/sheepdog/cluster/manage"
 	"github.com/sheepdog-go/sheepdog/cluster/state"
 	"github.com/sheepdog-go/sheepdog/tests/seeded"
 	"github.com/sheepdog-go/sheepdog/tests/tier"
@@ -234,7 +234,7 @@ func (w *sim) format(copies int) bool {
 	if w.has[secure] {
 		first = 1
 	}
-	request := admin.FormatRequest{Copies: copies, PGs: 4}
+	request := manage.FormatRequest{Copies: copies, PGs: 4}
 	if w.uses(manyGroups) {
 		request.PGs = 16
 	}

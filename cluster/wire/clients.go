@@ -77,9 +77,6 @@ type ChangeID struct {
 	Low uint64
 }
 
-// Once is ChangeID, as the first release called it.
-type Once = ChangeID
-
 const changeIDBytes = 24
 
 func (m *ChangeID) Append(b []byte) []byte {

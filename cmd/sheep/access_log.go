@@ -9,8 +9,8 @@ import (
 
 	"github.com/urfave/cli/v2"
 
-	"github.com/sheepdog-go/sheepdog/cluster/admin"
 	"github.com/sheepdog-go/sheepdog/cluster/audit"
+	"github.com/sheepdog-go/sheepdog/cluster/manage"
 	"github.com/sheepdog-go/sheepdog/internal/app/cli/cmdline"
 	"github.com/sheepdog-go/sheepdog/internal/units"
 )
@@ -51,7 +51,7 @@ func (s *shell) auditLog(c *cli.Context) (err error) {
 			return err
 		}
 	}
-	log, err := request(s, c, "Failed to read the audit log", func(a *admin.Client, ctx context.Context) (admin.AuditLog, error) { return a.Audit(ctx, f) })
+	log, err := request(s, c, "Failed to read the audit log", func(a *manage.Client, ctx context.Context) (manage.AuditLog, error) { return a.Audit(ctx, f) })
 	if err != nil {
 		return err
 	}

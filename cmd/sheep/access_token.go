@@ -13,7 +13,6 @@ import (
 	"github.com/urfave/cli/v2"
 
 	"github.com/sheepdog-go/sheepdog/cluster/access"
-	"github.com/sheepdog-go/sheepdog/cluster/admin"
 	"github.com/sheepdog-go/sheepdog/cluster/manage"
 	"github.com/sheepdog-go/sheepdog/cluster/state"
 	"github.com/sheepdog-go/sheepdog/cluster/trust"
@@ -166,13 +165,13 @@ func (s *shell) accessCertificate(c *cli.Context) error {
 	if err != nil {
 		return err
 	}
-	return s.storeCertificate(c, certs.Client, token.Key, func(a *admin.Client, ctx context.Context) (admin.Signed, error) {
+	return s.storeCertificate(c, certs.Client, token.Key, func(a *manage.Client, ctx context.Context) (manage.Signed, error) {
 		return a.StoredLogin(ctx, token)
 	})
 }
 
 func (s *shell) serverCertificate(c *cli.Context) error {
-	q := admin.ServerCertificateRequest{Hosts: strings.Split(c.String("server"), ",")}
+	q := manage.ServerCertificateRequest{Hosts: strings.Split(c.String("server"), ",")}
 	if slices.Contains(q.Hosts, "") {
 		return usagef("Invalid --server '%s': use HOST,...", c.String("server"))
 	}
@@ -183,13 +182,13 @@ func (s *shell) serverCertificate(c *cli.Context) error {
 	if err != nil {
 		return err
 	}
-	return s.storeCertificate(c, certs.Server, key, func(a *admin.Client, ctx context.Context) (admin.Signed, error) {
+	return s.storeCertificate(c, certs.Server, key, func(a *manage.Client, ctx context.Context) (manage.Signed, error) {
 		return a.ServerCertificate(ctx, q)
 	})
 }
 
 // storeCertificate has a key signed, and writes the directory that the command names.
-func (s *shell) storeCertificate(c *cli.Context, kind string, key *ecdsa.PrivateKey, sign func(*admin.Client, context.Context) (admin.Signed, error)) error {
+func (s *shell) storeCertificate(c *cli.Context, kind string, key *ecdsa.PrivateKey, sign func(*manage.Client, context.Context) (manage.Signed, error)) error {
 	signed, err := request(s, c, "Failed to get a certificate", sign)
 	if err != nil {
 		return err

@@ -9,7 +9,7 @@ import (
 
 	"github.com/urfave/cli/v2"
 
-	"github.com/sheepdog-go/sheepdog/cluster/admin"
+	"github.com/sheepdog-go/sheepdog/cluster/manage"
 	"github.com/sheepdog-go/sheepdog/cluster/state"
 	"github.com/sheepdog-go/sheepdog/internal/app/cli/output"
 	"github.com/sheepdog-go/sheepdog/internal/units"
@@ -132,7 +132,7 @@ func (s *shell) backupLate(c *cli.Context, d archive.Archive, folders []*archive
 // mapIfAny returns the cluster map, or nil. The archive may be on a host that has no cluster, so a
 // failure is worth a warning, with its effect, only if an address was given.
 func (s *shell) mapIfAny(c *cli.Context, effect string) (m *state.Map) {
-	err := s.ask(c, func(ctx context.Context, a *admin.Client) (err error) {
+	err := s.ask(c, func(ctx context.Context, a *manage.Client) (err error) {
 		m, err = a.Map(ctx)
 		return err
 	})

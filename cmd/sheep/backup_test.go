@@ -12,7 +12,6 @@ import (
 	"time"
 
 	"github.com/sheepdog-go/sheepdog/cluster/access"
-	"github.com/sheepdog-go/sheepdog/cluster/admin"
 	"github.com/sheepdog-go/sheepdog/cluster/manage"
 	"github.com/sheepdog-go/sheepdog/cluster/wire"
 	"github.com/sheepdog-go/sheepdog/tests/world"
@@ -40,7 +39,7 @@ func TestBackupRunSaysWhyItWaits(t *testing.T) {
 		if r.URL.Path != "/v1/condition" {
 			panic(http.ErrAbortHandler)
 		}
-		json.NewEncoder(w).Encode(admin.Told{Is: admin.TooFewCopies, Text: "waiting: too few copies", Next: "start a node"})
+		json.NewEncoder(w).Encode(manage.Told{Is: manage.TooFewCopies, Text: "waiting: too few copies", Next: "start a node"})
 	}))
 	defer node.Close()
 	ctx, cancel := context.WithCancel(t.Context())

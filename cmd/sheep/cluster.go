@@ -11,7 +11,6 @@ import (
 
 	"github.com/urfave/cli/v2"
 
-	"github.com/sheepdog-go/sheepdog/cluster/admin"
 	"github.com/sheepdog-go/sheepdog/cluster/health"
 	"github.com/sheepdog-go/sheepdog/cluster/manage"
 	"github.com/sheepdog-go/sheepdog/cluster/state"
@@ -48,7 +47,7 @@ func (s *shell) clusterInfo(c *cli.Context) error {
 	}
 	summary := c.Command.Name == "status" && style(c) == output.Text
 	// Nodes that hang delay the answer. The cause of that is no news here: the status will say it.
-	var st admin.Status
+	var st manage.Status
 	err := s.direct(c, "", func(m *manage.Client) (err error) {
 		ctx, cancel := context.WithTimeout(c.Context, askTimeout)
 		defer cancel()
@@ -79,7 +78,7 @@ func (s *shell) clusterInfo(c *cli.Context) error {
 	return nil
 }
 
-func (s *shell) describeCondition(st *admin.Status) {
+func (s *shell) describeCondition(st *manage.Status) {
 	s.printf("Cluster status: %s\n", headline(st))
 	for _, t := range st.Join {
 		s.printf("Cannot join %s: %s\n", t.Addr, t.Fault)
@@ -89,13 +88,13 @@ func (s *shell) describeCondition(st *admin.Status) {
 	}
 }
 
-func (s *shell) describeLevel(st *admin.Status) {
+func (s *shell) describeLevel(st *manage.Status) {
 	if st.Levels != nil && st.Levels.Words() != "" {
 		s.printf("Cluster level: %s\n", st.Names.Spell(st.Levels.Words()))
 	}
 }
 
-func (s *shell) describeDetails(st *admin.Status) {
+func (s *shell) describeDetails(st *manage.Status) {
 	for _, n := range st.Maintenance {
 		s.printf("Maintenance: %s\n", n.Text())
 	}
@@ -131,7 +130,7 @@ func (s *shell) describeDetails(st *admin.Status) {
 	s.printf("%s", plain.Lines(findingsText(unsaid(st))))
 }
 
-func (s *shell) describeDeleted(d *admin.Deleted) {
+func (s *shell) describeDeleted(d *manage.Deleted) {
 	if d == nil {
 		return
 	}
@@ -143,7 +142,7 @@ func (s *shell) describeDeleted(d *admin.Deleted) {
 	}
 }
 
-func (s *shell) describePools(st *admin.Status) {
+func (s *shell) describePools(st *manage.Status) {
 	for i, p := range st.Pools {
 		which, fresh := "", ""
 		if p.Code != "" {
@@ -174,7 +173,7 @@ func (s *shell) describePools(st *admin.Status) {
 // epochsShown is how much of the cluster's history people get.
 const epochsShown = 10
 
-func (s *shell) lastEpochs(c *cli.Context, st admin.Status) {
+func (s *shell) lastEpochs(c *cli.Context, st manage.Status) {
 	switch older := len(st.Epochs) - epochsShown; {
 	case older > 0 && style(c) == output.Text:
 		st.Epochs = st.Epochs[:epochsShown]
@@ -185,7 +184,7 @@ func (s *shell) lastEpochs(c *cli.Context, st admin.Status) {
 	}
 }
 
-func (s *shell) epochs(c *cli.Context, st *admin.Status) {
+func (s *shell) epochs(c *cli.Context, st *manage.Status) {
 	s.inform(c, "\nEpoch Time           Version [Host:Port:V-Nodes,,,]\n")
 	for _, e := range st.Epochs {
 		nodes := "[" + strings.Join(e.Nodes, ", ") + "]"
@@ -205,7 +204,7 @@ func (s *shell) clusterFormat(c *cli.Context) error {
 	if !c.IsSet("copies") {
 		keep.copies = 3
 	}
-	r := admin.FormatRequest{Copies: keep.copies, Code: keep.code, Compress: keep.compress, MinCopies: c.Int("min-copies"), PGs: c.Int("pgs"), Few: c.Bool("force")}
+	r := manage.FormatRequest{Copies: keep.copies, Code: keep.code, Compress: keep.compress, MinCopies: c.Int("min-copies"), PGs: c.Int("pgs"), Few: c.Bool("force")}
 	if err := cmp.Or(err, r.Validate()); err != nil {
 		return err
 	}
@@ -235,7 +234,7 @@ func (s *shell) clusterFormat(c *cli.Context) error {
 	}
 	if requiresTLS(st.Security) {
 		l, _ := r.Layout()
-		return s.createJoinToken(c, admin.JoinTokenRequest{Uses: max(2, l.Nodes()-1)})
+		return s.createJoinToken(c, manage.JoinTokenRequest{Uses: max(2, l.Nodes()-1)})
 	}
 	if securityWords(st.Security) != "" {
 		if now, err := request(s, c, "", (*manage.Client).Security); err == nil {

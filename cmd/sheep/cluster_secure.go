@@ -9,7 +9,6 @@ import (
 
 	"github.com/urfave/cli/v2"
 
-	"github.com/sheepdog-go/sheepdog/cluster/admin"
 	"github.com/sheepdog-go/sheepdog/cluster/manage"
 	"github.com/sheepdog-go/sheepdog/cluster/state"
 	"github.com/sheepdog-go/sheepdog/cluster/trust"
@@ -36,7 +35,7 @@ func (s *shell) secureCommand() *command {
 }
 
 func (s *shell) clusterSecure(c *cli.Context) error {
-	q := admin.SecurityRequest{Step: c.Args().First(), Loopback: c.String("loopback"), Force: c.Bool("force")}
+	q := manage.SecurityRequest{Step: c.Args().First(), Loopback: c.String("loopback"), Force: c.Bool("force")}
 	switch _, ok := state.ParseSecurity(q.Step); {
 	case c.IsSet("loopback") && q.Loopback != string(state.LoopbackOpen) && q.Loopback != string(state.LoopbackClosed):
 		return usagef("Invalid --loopback '%s': use open or closed", q.Loopback)
@@ -49,8 +48,8 @@ func (s *shell) clusterSecure(c *cli.Context) error {
 	if q.Authority, err = authorityToTakeOver(c); err != nil {
 		return err
 	}
-	what, op := "", (*admin.Client).Security
-	change := func(a *admin.Client, ctx context.Context) (admin.Security, error) { return a.Secure(ctx, q) }
+	what, op := "", (*manage.Client).Security
+	change := func(a *manage.Client, ctx context.Context) (manage.Security, error) { return a.Secure(ctx, q) }
 	if q.Step != "" {
 		what, op = "Failed to take step "+q.Step, change
 	} else if q.Loopback != "" {
@@ -71,7 +70,7 @@ func (s *shell) clusterSecure(c *cli.Context) error {
 	if len(sec.Nodes) == 0 {
 		return nil
 	}
-	all, _ := request(s, c, "", (*admin.Client).Nodes) // the table does without names
+	all, _ := request(s, c, "", (*manage.Client).Nodes) // the table does without names
 	names := manage.LabelsOf(all)
 	if !sec.AuthorityUntil.IsZero() {
 		s.printf("Certificate authority: expires %s\nNBD on loopback: %s\n", sec.AuthorityUntil.Local().Format(time.DateOnly), sec.Loopback)
@@ -95,7 +94,7 @@ func (s *shell) clusterSecure(c *cli.Context) error {
 }
 
 // securityNotes prints the weaknesses of a secure cluster. sec may be nil.
-func (s *shell) securityNotes(sec *admin.Security) {
+func (s *shell) securityNotes(sec *manage.Security) {
 	if sec == nil {
 		return
 	}
@@ -105,7 +104,7 @@ func (s *shell) securityNotes(sec *admin.Security) {
 }
 
 // securityWords is "" for an open cluster on loopback.
-func securityWords(sec *admin.Security) string {
+func securityWords(sec *manage.Security) string {
 	switch {
 	case requiresTLS(sec):
 		return "TLS and credentials are required"
@@ -115,7 +114,7 @@ func securityWords(sec *admin.Security) string {
 	return fmt.Sprintf("%s; %s: %s", sec.Step, sec.Warning, sec.Next)
 }
 
-func requiresTLS(sec *admin.Security) bool {
+func requiresTLS(sec *manage.Security) bool {
 	return sec != nil && sec.Step == state.RequireTLS.String()
 }
 

@@ -13,6 +13,7 @@ import (
 	"github.com/urfave/cli/v2"
 
 	"github.com/sheepdog-go/sheepdog/cluster/admin"
+	"github.com/sheepdog-go/sheepdog/cluster/manage"
 	"github.com/sheepdog-go/sheepdog/cluster/node"
 	"github.com/sheepdog-go/sheepdog/cluster/state"
 	"github.com/sheepdog-go/sheepdog/cluster/textfile"
@@ -54,11 +55,13 @@ func (s *shell) joinTokenCreate(c *cli.Context) error {
 	if uses < 1 {
 		return usagef("Invalid --uses %d: use at least 1", uses)
 	}
-	return s.createJoinToken(c, admin.JoinTokenRequest{Seconds: int64(life.Seconds()), Uses: uses})
+	return s.createJoinToken(c, manage.JoinTokenRequest{Seconds: int64(life.Seconds()), Uses: uses})
 }
 
-func (s *shell) createJoinToken(c *cli.Context, q admin.JoinTokenRequest) error {
-	t, err := request(s, c, "Failed to create a join token", func(a *admin.Client, ctx context.Context) (admin.JoinToken, error) { return a.CreateJoinToken(ctx, q) })
+func (s *shell) createJoinToken(c *cli.Context, q manage.JoinTokenRequest) error {
+	t, err := request(s, c, "Failed to create a join token", func(a *manage.Client, ctx context.Context) (manage.JoinToken, error) {
+		return a.CreateJoinToken(ctx, q)
+	})
 	switch {
 	case err != nil:
 		return err
@@ -78,7 +81,7 @@ func (s *shell) createJoinToken(c *cli.Context, q admin.JoinTokenRequest) error 
 }
 
 func (s *shell) joinTokenList(c *cli.Context) error {
-	list, err := request(s, c, "Failed to list the join tokens", (*admin.Client).JoinTokens)
+	list, err := request(s, c, "Failed to list the join tokens", (*manage.Client).JoinTokens)
 	if err != nil {
 		return err
 	}
@@ -95,7 +98,7 @@ func (s *shell) joinTokenDelete(c *cli.Context) error {
 	if id == "" {
 		return usagef("Invalid id of a join token: see `sheep cluster token list`")
 	}
-	return s.send(c, "Failed to delete the join token", func(a *admin.Client, ctx context.Context) error { return a.DeleteJoinToken(ctx, id) })
+	return s.send(c, "Failed to delete the join token", func(a *manage.Client, ctx context.Context) error { return a.DeleteJoinToken(ctx, id) })
 }
 
 func (s *shell) clusterJoin(c *cli.Context) error {
@@ -108,7 +111,7 @@ func (s *shell) clusterJoin(c *cli.Context) error {
 	}
 	ctx, cancel := context.WithTimeout(c.Context, askTimeout)
 	defer cancel()
-	return s.direct(c, "Failed to join the cluster", func(a *admin.Client) error { return a.Join(ctx, token.Text()) })
+	return s.direct(c, "Failed to join the cluster", func(a *manage.Client) error { return a.Join(ctx, token.Text()) })
 }
 
 // joinTokenArgument reads a token, or stdin for "-".

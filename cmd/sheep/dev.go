@@ -20,8 +20,8 @@ import (
 
 	"github.com/urfave/cli/v2"
 
-	"github.com/sheepdog-go/sheepdog/cluster/admin"
 	"github.com/sheepdog-go/sheepdog/cluster/door"
+	"github.com/sheepdog-go/sheepdog/cluster/manage"
 	"github.com/sheepdog-go/sheepdog/cluster/node"
 	"github.com/sheepdog-go/sheepdog/cluster/state"
 	"github.com/sheepdog-go/sheepdog/internal/app/cli/cliflags"
@@ -189,7 +189,7 @@ func startDev(ctx context.Context, o *devOptions, log *slog.Logger, notes io.Wri
 	defer limit.Wait()
 	defer cancel(nil)
 	limit.Go(func() { cancel(awaitDevReady(ctx, cluster.nodes[0], notes)) })
-	client := admin.NewClient(net.JoinHostPort(devHost(0), strconv.Itoa(o.port)))
+	client := manage.NewClient(net.JoinHostPort(devHost(0), strconv.Itoa(o.port)))
 	defer client.Close()
 	return cluster, prepareDev(ctx, client, o, cluster.nodes[0].Cluster() != "")
 }
@@ -236,8 +236,8 @@ func (o *devOptions) node(i int) daemon.Options {
 
 // prepareDev waits until the nodes have found each other, formats, waits until all groups are
 // served, and makes the demo VDI. A cluster that is kept from an earlier time is only waited for.
-func prepareDev(ctx context.Context, a *admin.Client, o *devOptions, kept bool) error {
-	var st admin.Status
+func prepareDev(ctx context.Context, a *manage.Client, o *devOptions, kept bool) error {
+	var st manage.Status
 	if !kept {
 		err := eventually(ctx, devPoll, func() (bool, error) {
 			nodes, err := a.Nodes(ctx)
@@ -246,7 +246,7 @@ func prepareDev(ctx context.Context, a *admin.Client, o *devOptions, kept bool) 
 		if err != nil {
 			return fmt.Errorf("wait for the nodes to find each other: %w", err)
 		}
-		if err := a.Format(ctx, admin.FormatRequest{Copies: o.copies}); err != nil {
+		if err := a.Format(ctx, manage.FormatRequest{Copies: o.copies}); err != nil {
 			return fmt.Errorf("format: %w", err)
 		}
 	}

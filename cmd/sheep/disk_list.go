@@ -7,7 +7,7 @@ import (
 
 	"github.com/urfave/cli/v2"
 
-	"github.com/sheepdog-go/sheepdog/cluster/admin"
+	"github.com/sheepdog-go/sheepdog/cluster/manage"
 	"github.com/sheepdog-go/sheepdog/cluster/state"
 	"github.com/sheepdog-go/sheepdog/internal/app/cli/output"
 	"github.com/sheepdog-go/sheepdog/internal/units"
@@ -72,7 +72,7 @@ type offlineRow struct {
 	// UndecodableGroups have encoded blocks, and too few of their shards.
 	UndecodableGroups int `json:"undecodableGroups,omitempty"`
 
-	Encryption *admin.Encryption `json:"encryption,omitempty"`
+	Encryption *manage.Encryption `json:"encryption,omitempty"`
 }
 
 type offlineLayer struct {
@@ -113,7 +113,7 @@ func listOffline(view *offline.View) offlineList {
 	for _, e := range view.List() {
 		v, h := e.VDI, view.Health(e.VDI)
 		row := offlineRow{Kind: kindOf(m, v), Name: e.Name, ID: v.SnapID, Size: v.Size, Used: h.Used, Created: bornAt(v), Vid: fmt.Sprintf("%06x", v.Vid),
-			State: "complete", Tag: v.Tag, Groups: h.Groups, MissingGroups: len(h.Missing), StaleGroups: len(h.Stale), Encryption: admin.EncryptionOf(v)}
+			State: "complete", Tag: v.Tag, Groups: h.Groups, MissingGroups: len(h.Missing), StaleGroups: len(h.Stale), Encryption: manage.EncryptionOf(v)}
 		if row.UndecodableGroups = len(h.Undecodable); len(h.Missing)+len(h.Undecodable) > 0 || h.Pending > 0 {
 			row.State = "incomplete"
 		} else if !h.Complete() {

@@ -10,7 +10,6 @@ import (
 	"strings"
 	"syscall"
 
-	"github.com/sheepdog-go/sheepdog/cluster/admin"
 	"github.com/sheepdog-go/sheepdog/cluster/manage"
 	"github.com/sheepdog-go/sheepdog/vdi/image"
 )
@@ -54,7 +53,7 @@ func wrapFailure(what string, err error) error {
 // exitCode finds the code of an error.
 func exitCode(err error) int {
 	var c *coded
-	var conn *admin.ConnError
+	var conn *manage.ConnError
 	var sys *image.SystemError
 	var op *net.OpError
 	switch {
@@ -84,7 +83,7 @@ var lineBreak = regexp.MustCompile(` *[\t\r\n]\s*`)
 // errorLine is what is printed of an error: one line, with what to do next where that is known.
 func errorLine(err error) string {
 	text := lineBreak.ReplaceAllString(strings.TrimSpace(err.Error()), " ")
-	var conn *admin.ConnError
+	var conn *manage.ConnError
 	switch {
 	case errors.As(err, &conn) && errors.Is(err, syscall.ECONNREFUSED):
 		text += "; start a node there with `sheep setup`, `systemctl start sheep` or `sheep daemon`, or name another with -a; `sheep dev` runs a trial cluster"

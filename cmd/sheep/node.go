@@ -10,7 +10,6 @@ import (
 
 	"github.com/urfave/cli/v2"
 
-	"github.com/sheepdog-go/sheepdog/cluster/admin"
 	"github.com/sheepdog-go/sheepdog/cluster/manage"
 	"github.com/sheepdog-go/sheepdog/cluster/monitor"
 	"github.com/sheepdog-go/sheepdog/cluster/state"
@@ -31,7 +30,7 @@ func (s *shell) nodeCommand() *command {
 	}}
 }
 
-func hostPort(n *admin.Node) string { return fmt.Sprintf("%s:%d", n.Host, n.Port) }
+func hostPort(n *manage.Node) string { return fmt.Sprintf("%s:%d", n.Host, n.Port) }
 
 // nodeColumn has the word by which commands take a node: its name, or its number if it has no name
 // of its own. Only `node list` shows both, because node3 may well have the number 1.
@@ -40,10 +39,10 @@ var nodeColumn = output.Column{Title: "Node"}
 // nameColumn is empty for nodes that have not told their names.
 var nameColumn = output.Column{Title: "Name", Optional: true}
 
-func zoneOf(n *admin.Node) string { return cmp.Or(n.Zone, "-") }
+func zoneOf(n *manage.Node) string { return cmp.Or(n.Zone, "-") }
 
 // stateWords is a node's state for people. all are the nodes that it may have to name.
-func stateWords(n *admin.Node, all ...admin.Node) string {
+func stateWords(n *manage.Node, all ...manage.Node) string {
 	text := serviceWords(n, all)
 	if n.Cause != nil {
 		text = "unusable (" + n.Cause.Kind + ")"
@@ -54,9 +53,9 @@ func stateWords(n *admin.Node, all ...admin.Node) string {
 	return text
 }
 
-func serviceWords(n *admin.Node, all []admin.Node) string {
+func serviceWords(n *manage.Node, all []manage.Node) string {
 	name := func(id state.NodeID) string {
-		if i := slices.IndexFunc(all, func(n admin.Node) bool { return n.ID == id }); i >= 0 {
+		if i := slices.IndexFunc(all, func(n manage.Node) bool { return n.ID == id }); i >= 0 {
 			return all[i].Ref()
 		}
 		return fmt.Sprint(id)
@@ -102,15 +101,15 @@ func (s *shell) nodeList(c *cli.Context) error {
 }
 
 func (s *shell) nodeInfo(c *cli.Context) error {
-	chosen := func(m *manage.Client, ctx context.Context) ([]admin.Node, error) {
+	chosen := func(m *manage.Client, ctx context.Context) ([]manage.Node, error) {
 		nodes, err := m.Nodes(ctx)
 		if err != nil || c.NArg() == 0 {
 			return nodes, err
 		}
 		id, err := m.FindNode(ctx, c.Args().First())
-		return slices.DeleteFunc(nodes, func(n admin.Node) bool { return n.ID != id }), err
+		return slices.DeleteFunc(nodes, func(n manage.Node) bool { return n.ID != id }), err
 	}
-	return show(s, c, "", chosen, func(nodes []admin.Node) error {
+	return show(s, c, "", chosen, func(nodes []manage.Node) error {
 		if style(c) == output.Raw {
 			s.spaceLines(nodes)
 			return nil
@@ -123,7 +122,7 @@ func (s *shell) nodeInfo(c *cli.Context) error {
 }
 
 // scrubInfo says what the slow check of everything on the disks found.
-func (s *shell) scrubInfo(nodes []admin.Node) error {
+func (s *shell) scrubInfo(nodes []manage.Node) error {
 	s.printf("\nScrub (counted since each node's start):\n")
 	t := output.NewTable(nodeColumn, output.Column{Title: "Last full pass", Width: 16}, output.Right("Passes", 6), output.Right("Blocks read", 11), output.Right("Bad", 5),
 		output.Right("Repaired", 8), output.Right("Not repairable", 14), output.Right("Replicas differ", 15))

@@ -3,7 +3,7 @@ package main
 import (
 	"fmt"
 
-	"github.com/sheepdog-go/sheepdog/cluster/admin"
+	"github.com/sheepdog-go/sheepdog/cluster/manage"
 	"github.com/sheepdog-go/sheepdog/internal/app/cli/output"
 	"github.com/sheepdog-go/sheepdog/internal/units"
 )
@@ -16,7 +16,7 @@ type space struct {
 }
 
 // spaceOf sums nodes. A file system counts once, also if several nodes of one machine use it.
-func spaceOf(nodes ...admin.Node) space {
+func spaceOf(nodes ...manage.Node) space {
 	sum, seen := space{}, map[string]bool{}
 	for _, n := range nodes {
 		sum.primaries, sum.inSync = sum.primaries+n.Primaries, sum.inSync+n.InSync
@@ -37,7 +37,7 @@ func spaceOf(nodes ...admin.Node) space {
 }
 
 // spaceTable prints the nodes' space for people.
-func (s *shell) spaceTable(nodes []admin.Node) error {
+func (s *shell) spaceTable(nodes []manage.Node) error {
 	t := output.NewTable(nodeColumn, output.Right("Size", 7), output.Right("Used", 7), output.Right("Sheepdog", 8), output.Right("Avail", 7), output.Right("Use%", 4),
 		output.Right("Primary", 7), output.Right("In sync", 7), output.Column{Title: "State"})
 	row := func(name string, x space, state string) {
@@ -62,7 +62,7 @@ func (s *shell) spaceTable(nodes []admin.Node) error {
 }
 
 // spaceLines prints it for scripts. Their total is the plain sum of the nodes that answered.
-func (s *shell) spaceLines(nodes []admin.Node) {
+func (s *shell) spaceLines(nodes []manage.Node) {
 	line := func(name any, x space, state string) {
 		output.Fields(s.out, name, x.size, x.used, x.avail, percent(x.used, x.size), x.primaries, x.inSync, state)
 	}

@@ -3,13 +3,13 @@ package main
 import (
 	"testing"
 
-	"github.com/sheepdog-go/sheepdog/cluster/admin"
+	"github.com/sheepdog-go/sheepdog/cluster/manage"
 	"github.com/sheepdog-go/sheepdog/cluster/state"
 )
 
 func TestStateWords(t *testing.T) {
-	alive := &admin.Self{}
-	for want, n := range map[string]admin.Node{
+	alive := &manage.Self{}
+	for want, n := range map[string]manage.Node{
 		"up":                        {State: "up", Self: alive},
 		"down":                      {State: "down"},
 		"down (given up)":           {State: "out"},
@@ -25,9 +25,9 @@ func TestStateWords(t *testing.T) {
 }
 
 func TestFileSystemsCountOnce(t *testing.T) {
-	node := func(disks ...admin.Disk) admin.Node { return admin.Node{Self: &admin.Self{Disks: disks}} }
-	a := admin.Disk{Size: 100, Used: 40, Data: new(uint64(5)), FileSystem: "a", Sharing: 2}
-	b := admin.Disk{Size: 10, Used: 4, Data: new(uint64(1)), FileSystem: "b"}
+	node := func(disks ...manage.Disk) manage.Node { return manage.Node{Self: &manage.Self{Disks: disks}} }
+	a := manage.Disk{Size: 100, Used: 40, Data: new(uint64(5)), FileSystem: "a", Sharing: 2}
+	b := manage.Disk{Size: 10, Used: 4, Data: new(uint64(1)), FileSystem: "b"}
 	if got, want := spaceOf(node(a, a), node(a, a, b)), (space{size: 110, used: 44, data: 21}); got != want {
 		t.Errorf("got %+v, want %+v", got, want)
 	}

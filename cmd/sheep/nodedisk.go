@@ -10,7 +10,6 @@ import (
 
 	"github.com/urfave/cli/v2"
 
-	"github.com/sheepdog-go/sheepdog/cluster/admin"
 	"github.com/sheepdog-go/sheepdog/cluster/health"
 	"github.com/sheepdog-go/sheepdog/cluster/manage"
 	"github.com/sheepdog-go/sheepdog/internal/app/cli/output"
@@ -33,7 +32,7 @@ func (s *shell) nodeDiskCommand() *command {
 }
 
 // diskState is a disk's state in words.
-func diskState(d *admin.Disk) string {
+func diskState(d *manage.Disk) string {
 	text := d.State
 	switch {
 	case d.State == "missing":
@@ -73,7 +72,7 @@ func (s *shell) nodeDiskList(c *cli.Context) error {
 	type line struct {
 		Node     uint32 `json:"node"`
 		NodeName string `json:"nodeName,omitempty"`
-		admin.Disk
+		manage.Disk
 	}
 	t := output.NewTable(nodeColumn, output.Column{Title: "Directory", Width: 20}, output.Column{Title: "Id", Width: 36},
 		output.Column{Title: "Class", Width: 5}, output.Column{Title: "Size", Width: 7, Right: true}, output.Column{Title: "Used", Width: 7, Right: true}, output.Column{Title: "Free", Width: 7, Right: true},
@@ -96,7 +95,7 @@ func (s *shell) nodeDiskList(c *cli.Context) error {
 
 // failedTo completes a node's error, which begins with what the node was doing.
 func failedTo(err error) error {
-	if conn := new(admin.ConnError); errors.As(err, &conn) {
+	if conn := new(manage.ConnError); errors.As(err, &conn) {
 		return err
 	}
 	return fmt.Errorf("Failed to %w", err)

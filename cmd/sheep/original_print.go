@@ -12,7 +12,6 @@ import (
 
 	"github.com/urfave/cli/v2"
 
-	"github.com/sheepdog-go/sheepdog/cluster/admin"
 	"github.com/sheepdog-go/sheepdog/cluster/manage"
 	"github.com/sheepdog-go/sheepdog/cluster/state"
 	"github.com/sheepdog-go/sheepdog/internal/app/cli/output"
@@ -33,7 +32,7 @@ func (s *shell) record(fields ...any) {
 // originalInfo says "running" whenever guests are served: the original had no other word for that,
 // and OpenStack's drivers wait for it.
 func (s *shell) originalInfo(c *cli.Context) error {
-	return show(s, c, "", (*manage.Client).Status, func(st admin.Status) error {
+	return show(s, c, "", (*manage.Client).Status, func(st manage.Status) error {
 		text := st.Text
 		if st.State == "running" || st.State == "degraded" {
 			text = "running, auto-recovery enabled"
@@ -79,11 +78,11 @@ func originalSize(bytes uint64) string {
 }
 
 // originalZone is a number: nodes without a zone have their own.
-func originalZone(n *admin.Node) string { return cmp.Or(n.Zone, fmt.Sprint(n.ID)) }
+func originalZone(n *manage.Node) string { return cmp.Or(n.Zone, fmt.Sprint(n.ID)) }
 
 // originalNodes lists nodes that are there: the original forgot others.
 func (s *shell) originalNodes(c *cli.Context) error {
-	return show(s, c, "", (*manage.Client).Nodes, func(nodes []admin.Node) error {
+	return show(s, c, "", (*manage.Client).Nodes, func(nodes []manage.Node) error {
 		s.inform(c, "  Id   Host:Port         V-Nodes       Zone\n")
 		for i := range nodes {
 			n := &nodes[i]
@@ -100,7 +99,7 @@ func (s *shell) originalNodes(c *cli.Context) error {
 }
 
 func (s *shell) originalSpace(c *cli.Context) error {
-	return show(s, c, "", (*manage.Client).Nodes, func(nodes []admin.Node) error {
+	return show(s, c, "", (*manage.Client).Nodes, func(nodes []manage.Node) error {
 		m, err := request(s, c, "", (*manage.Client).Map)
 		if err != nil {
 			return err
@@ -136,7 +135,7 @@ func (s *shell) originalSpace(c *cli.Context) error {
 }
 
 func (s *shell) originalRecoveryInfo(c *cli.Context) error {
-	return show(s, c, "", (*manage.Client).Recovery, func(rows []admin.Recovery) error {
+	return show(s, c, "", (*manage.Client).Recovery, func(rows []manage.Recovery) error {
 		s.inform(c, "Nodes In Recovery:\n  Id   Host:Port         V-Nodes       Zone       Progress\n")
 		for _, r := range rows {
 			if style(c) == output.Raw {
@@ -151,13 +150,13 @@ func (s *shell) originalRecoveryInfo(c *cli.Context) error {
 
 // originalDisks lists the disks of the node asked, or with -A of all.
 func (s *shell) originalDisks(c *cli.Context) error {
-	return s.ask(c, func(ctx context.Context, a *admin.Client) error {
-		nodes, all := []admin.Node(nil), c.Bool("all")
+	return s.ask(c, func(ctx context.Context, a *manage.Client) error {
+		nodes, all := []manage.Node(nil), c.Bool("all")
 		var err error
 		if all {
 			nodes, err = a.Nodes(ctx)
 		} else {
-			var n admin.Node
+			var n manage.Node
 			n, err = a.Node(ctx)
 			nodes = append(nodes, n)
 		}

@@ -8,7 +8,6 @@ import (
 
 	"github.com/urfave/cli/v2"
 
-	"github.com/sheepdog-go/sheepdog/cluster/admin"
 	"github.com/sheepdog-go/sheepdog/cluster/manage"
 	"github.com/sheepdog-go/sheepdog/cluster/rescue"
 	"github.com/sheepdog-go/sheepdog/internal/app/cli/output"
@@ -53,7 +52,7 @@ func (s *shell) clusterRescue(c *cli.Context) error {
 		}
 		step = s.rescueJoin
 	}
-	return s.direct(c, "", func(a *admin.Client) error { return step(c, a) })
+	return s.direct(c, "", func(a *manage.Client) error { return step(c, a) })
 }
 
 // within runs one step under its own deadline: the time at the prompt does not count.
@@ -69,7 +68,7 @@ type rescueResult struct {
 	Rescued bool `json:"rescued"`
 }
 
-func (s *shell) rescue(c *cli.Context, a *admin.Client) error {
+func (s *shell) rescue(c *cli.Context, a *manage.Client) error {
 	rescued := false
 	p, err := within(c, func(ctx context.Context) (p rescue.Preview, err error) {
 		if c.Bool("dry-run") {
@@ -112,7 +111,7 @@ func (s *shell) rescue(c *cli.Context, a *admin.Client) error {
 }
 
 // awaitRescue calls begin, and waits until the node serves in a cluster that has replaced from.
-func (s *shell) awaitRescue(c *cli.Context, a *admin.Client, from, what string, begin func(context.Context) error) error {
+func (s *shell) awaitRescue(c *cli.Context, a *manage.Client, from, what string, begin func(context.Context) error) error {
 	ctx, cancel := context.WithTimeout(c.Context, rescueTimeout)
 	defer cancel()
 	if err := begin(ctx); err != nil {
@@ -127,7 +126,7 @@ func (s *shell) awaitRescue(c *cli.Context, a *admin.Client, from, what string, 
 	return wrapFailure("Failed to "+what, err)
 }
 
-func (s *shell) rescueJoin(c *cli.Context, a *admin.Client) error {
+func (s *shell) rescueJoin(c *cli.Context, a *manage.Client) error {
 	n, err := within(c, a.Node)
 	if err != nil {
 		return err
@@ -177,7 +176,7 @@ func (s *shell) rescueJoin(c *cli.Context, a *admin.Client) error {
 	return err
 }
 
-func (s *shell) rescueCancel(c *cli.Context, a *admin.Client) error {
+func (s *shell) rescueCancel(c *cli.Context, a *manage.Client) error {
 	err := s.confirm(c, "The nodes that wait for a rescue, or are superseded by one, will return to the old cluster. "+
 		"Nothing is deleted, but the old cluster lacks what was written on rescued nodes. "+
 		"Such a node runs apart if it is started, until `sheep cluster rescue --undo` returns it.")
@@ -202,7 +201,7 @@ func (s *shell) rescueCancel(c *cli.Context, a *admin.Client) error {
 	return nil
 }
 
-func (s *shell) rescueUndo(c *cli.Context, a *admin.Client) error {
+func (s *shell) rescueUndo(c *cli.Context, a *manage.Client) error {
 	u, err := within(c, a.RescueUndoPreview)
 	if err != nil {
 		return fmt.Errorf("Failed to undo the rescue: %w", err)

@@ -12,6 +12,7 @@ import (
 
 	"github.com/sheepdog-go/sheepdog/cluster/admin"
 	"github.com/sheepdog-go/sheepdog/cluster/admin/admintest"
+	"github.com/sheepdog-go/sheepdog/cluster/manage"
 	"github.com/sheepdog-go/sheepdog/cluster/rescue"
 	"github.com/sheepdog-go/sheepdog/cluster/state"
 )
@@ -30,7 +31,7 @@ func (n *joiningNode) RescuePreview(context.Context) (rescue.Preview, error) {
 	return rescue.Preview{}, rescue.Refuse(state.Busy, "not now")
 }
 
-func (n *joiningNode) Self() admin.Self { return admin.Self{Lease: n.previews.Load() >= 3} }
+func (n *joiningNode) Self() manage.Self { return manage.Self{Lease: n.previews.Load() >= 3} }
 
 func (n *joiningNode) Map() *state.Map {
 	m := *n.LocalNode.Map()

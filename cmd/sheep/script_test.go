@@ -20,6 +20,7 @@ import (
 
 	"github.com/sheepdog-go/sheepdog/cluster/admin"
 	"github.com/sheepdog-go/sheepdog/cluster/admin/admintest"
+	"github.com/sheepdog-go/sheepdog/cluster/manage"
 	"github.com/sheepdog-go/sheepdog/cluster/state"
 	"github.com/sheepdog-go/sheepdog/tests/tier"
 )
@@ -177,9 +178,9 @@ func exits(ts *testscript.TestScript, neg bool, args []string) {
 // client NODE ADDR LEVEL [ID]: a program at ADDR follows the map by way of a node, alone; without
 // ADDR nobody does.
 func followClient(ts *testscript.TestScript, _ bool, args []string) {
-	var list []admin.ClientLevel
+	var list []manage.ClientLevel
 	if len(args) >= 3 {
-		list = append(list, admin.ClientLevel{Addr: args[1], Level: int(number(ts, args[2])), ID: strings.Join(args[3:], "")})
+		list = append(list, manage.ClientLevel{Addr: args[1], Level: int(number(ts, args[2])), ID: strings.Join(args[3:], "")})
 	}
 	fake(ts).SetClients(int(number(ts, args[0])), list...)
 }

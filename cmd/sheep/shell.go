@@ -12,7 +12,7 @@ import (
 	"github.com/urfave/cli/v2"
 	"golang.org/x/sys/unix"
 
-	"github.com/sheepdog-go/sheepdog/cluster/admin"
+	"github.com/sheepdog-go/sheepdog/cluster/manage"
 	"github.com/sheepdog-go/sheepdog/internal/app/cli/nodes"
 	"github.com/sheepdog-go/sheepdog/internal/app/cli/output"
 	"github.com/sheepdog-go/sheepdog/internal/app/cli/waiting"
@@ -108,12 +108,12 @@ func oneNode(c *cli.Context) error {
 }
 
 // ask gives f a client of the node that the flags name, and a context that ends in good time.
-func (s *shell) ask(c *cli.Context, f func(ctx context.Context, a *admin.Client) error) error {
+func (s *shell) ask(c *cli.Context, f func(ctx context.Context, a *manage.Client) error) error {
 	return s.askFor(c, askTimeout, f)
 }
 
-func (s *shell) askFor(c *cli.Context, most time.Duration, f func(ctx context.Context, a *admin.Client) error) error {
-	return s.manage(c, "", func(ctx context.Context, a *admin.Client) error {
+func (s *shell) askFor(c *cli.Context, most time.Duration, f func(ctx context.Context, a *manage.Client) error) error {
+	return s.manage(c, "", func(ctx context.Context, a *manage.Client) error {
 		ctx, cancel := context.WithTimeout(ctx, most)
 		defer cancel()
 		return f(ctx, a)

@@ -7,7 +7,6 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/sheepdog-go/sheepdog/cluster/admin"
 	"github.com/sheepdog-go/sheepdog/cluster/manage"
 	"github.com/sheepdog-go/sheepdog/cluster/state"
 )
@@ -24,7 +23,7 @@ func TestLostAnswerIsNoRefusal(t *testing.T) {
 			w.WriteHeader(http.StatusInternalServerError)
 			w.Write([]byte(`{"code":"failed","error":"nothing was changed"}`))
 		}))
-		a := admin.NewClient(strings.TrimPrefix(s.URL, "http://"))
+		a := manage.NewClient(strings.TrimPrefix(s.URL, "http://"))
 		_, err := a.Do(t.Context(), state.Command{})
 		if err == nil || errors.Is(err, manage.ErrOutcomeUnknown) != unknown {
 			t.Errorf("%d answers lost: %v", lost, err)

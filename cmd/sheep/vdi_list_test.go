@@ -4,7 +4,6 @@ import (
 	"testing"
 	"time"
 
-	"github.com/sheepdog-go/sheepdog/cluster/admin"
 	"github.com/sheepdog-go/sheepdog/cluster/manage"
 	"github.com/sheepdog-go/sheepdog/cluster/state"
 )
@@ -34,7 +33,7 @@ func TestHeldBeneath(t *testing.T) {
 	snapshot("a", "y")
 	do(state.Command{CloneVDI: &state.CloneVDI{Name: "a", Snap: "x", New: "b"}})
 	snapshot("b", "z")
-	usage := admin.Usage{}
+	usage := manage.Usage{}
 	for i, v := range m.VDIs {
 		usage[v.Vid] = 1 << i
 	}

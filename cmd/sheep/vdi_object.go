@@ -9,7 +9,7 @@ import (
 
 	"github.com/urfave/cli/v2"
 
-	"github.com/sheepdog-go/sheepdog/cluster/admin"
+	"github.com/sheepdog-go/sheepdog/cluster/manage"
 	"github.com/sheepdog-go/sheepdog/cluster/state"
 	"github.com/sheepdog-go/sheepdog/internal/app/cli/cmdline"
 	"github.com/sheepdog-go/sheepdog/internal/app/cli/output"
@@ -38,7 +38,7 @@ func (s *shell) vdiObjectCommand() *command {
 
 func (s *shell) vdiObject(c *cli.Context) error {
 	only := c.Int64("index")
-	return s.ask(c, func(ctx context.Context, a *admin.Client) error {
+	return s.ask(c, func(ctx context.Context, a *manage.Client) error {
 		m, v, err := a.Find(ctx, c.Args().Get(c.NArg()-1), c.String("snapshot"))
 		if err != nil {
 			return err

@@ -10,9 +10,9 @@ import (
 	"os"
 	"time"
 
-	"github.com/sheepdog-go/sheepdog/cluster/admin"
 	"github.com/sheepdog-go/sheepdog/cluster/client"
 	"github.com/sheepdog-go/sheepdog/cluster/gossip"
+	"github.com/sheepdog-go/sheepdog/cluster/manage"
 	"github.com/sheepdog-go/sheepdog/cluster/node"
 	"github.com/sheepdog-go/sheepdog/cluster/state"
 	"github.com/sheepdog-go/sheepdog/cluster/wire"
@@ -41,10 +41,10 @@ func Start() *Cluster {
 	c.node = must(daemon.Start(ctx, daemon.Options{Node: node.Config{Dirs: []string{c.dir}, Listen: c.Addr, VNodes: 64,
 		Store:  objstore.Config{SegmentBytes: 4 << 20, ReserveBytes: 4 << 20},
 		Finder: func(gossip.Meta, func()) (node.Finder, error) { return alone{}, nil }}}, Log))
-	a := admin.NewClient(c.Addr)
+	a := manage.NewClient(c.Addr)
 	defer a.Close()
-	check(a.Format(ctx, admin.FormatRequest{Copies: 1, PGs: 4}))
-	for must(a.Condition(ctx)).Is != admin.Running {
+	check(a.Format(ctx, manage.FormatRequest{Copies: 1, PGs: 4}))
+	for must(a.Condition(ctx)).Is != manage.Running {
 		time.Sleep(20 * time.Millisecond)
 	}
 	c.do(state.Command{CreateVDI: &state.CreateVDI{Name: "demo", Size: 8 << 20}})

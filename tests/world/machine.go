@@ -7,11 +7,11 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/sheepdog-go/sheepdog/cluster/admin"
 	"github.com/sheepdog-go/sheepdog/cluster/client"
 	"github.com/sheepdog-go/sheepdog/cluster/consensus/medium"
 	"github.com/sheepdog-go/sheepdog/cluster/consensus/memlog"
 	"github.com/sheepdog-go/sheepdog/cluster/guard"
+	"github.com/sheepdog-go/sheepdog/cluster/manage"
 	"github.com/sheepdog-go/sheepdog/cluster/node"
 	"github.com/sheepdog-go/sheepdog/cluster/state"
 	"github.com/sheepdog-go/sheepdog/cluster/trust"
@@ -47,7 +47,7 @@ type Machine struct {
 	raft  *memlog.Memory
 	boots int
 	boot  time.Time // the last one
-	admin *admin.Client
+	admin *manage.Client
 
 	// World's mu guards these.
 	process *process // nil: none runs
@@ -311,11 +311,11 @@ func (m *Machine) Log() *memlog.Memory {
 func (m *Machine) Memory() int64 { return m.FS().Memory() + m.Log().Memory() }
 
 // Admin asks the machine's node, as `sheep` does for root on that machine.
-func (m *Machine) Admin() *admin.Client {
+func (m *Machine) Admin() *manage.Client {
 	m.w.mu.Lock()
 	defer m.w.mu.Unlock()
 	if m.admin == nil {
-		m.admin = admin.NewClientOn(root{m}, m.Host+Port)
+		m.admin = manage.NewClientOn(root{m}, m.Host+Port)
 	}
 	return m.admin
 }

@@ -5,7 +5,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/sheepdog-go/sheepdog/cluster/admin"
+	"github.com/sheepdog-go/sheepdog/cluster/manage"
 	"github.com/sheepdog-go/sheepdog/cluster/state"
 )
 
@@ -38,17 +38,17 @@ func TestMemberIsNeverUnformatted(t *testing.T) {
 					t.Errorf("replace=%v: node %+v", replace, n)
 				}
 			}
-			if st, err := a.Status(w.Ctx); err != nil || st.Is == admin.Unformatted {
+			if st, err := a.Status(w.Ctx); err != nil || st.Is == manage.Unformatted {
 				t.Errorf("replace=%v: status %+v, %v", replace, st, err)
 			}
 			for _, few := range []bool{false, true} {
-				if err := a.Format(w.Ctx, admin.FormatRequest{Copies: 3, Few: few}); !errors.Is(err, state.ErrFormatted) {
+				if err := a.Format(w.Ctx, manage.FormatRequest{Copies: 3, Few: few}); !errors.Is(err, state.ErrFormatted) {
 					t.Errorf("replace=%v: format: %v", replace, err)
 				}
 			}
 			_, upgrade := a.Upgrade(w.Ctx)
 			_, getMap := a.Map(w.Ctx)
-			for i, err := range []error{upgrade, getMap, a.Shutdown(w.Ctx), a.Check(w.Ctx, false, nil, func(admin.CheckEvent) {})} {
+			for i, err := range []error{upgrade, getMap, a.Shutdown(w.Ctx), a.Check(w.Ctx, false, nil, func(manage.CheckEvent) {})} {
 				if err == nil || errors.Is(err, state.ErrUnformatted) {
 					t.Errorf("replace=%v: request %d: %v", replace, i, err)
 				}

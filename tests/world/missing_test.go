@@ -9,7 +9,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/sheepdog-go/sheepdog/cluster/admin"
+	"github.com/sheepdog-go/sheepdog/cluster/manage"
 	"github.com/sheepdog-go/sheepdog/cluster/state"
 	"github.com/sheepdog-go/sheepdog/internal/app/daemon"
 )
@@ -31,7 +31,7 @@ func (m *Machine) unmount(dirs ...string) {
 func (m *Machine) mount() { m.Disturb(nil) }
 
 // disk is what the machine's daemon says of one of its disks.
-func (m *Machine) diskAt(dir string) (d admin.Disk) {
+func (m *Machine) diskAt(dir string) (d manage.Disk) {
 	n, err := m.Admin().Node(m.w.Ctx)
 	if err != nil {
 		m.w.T.Fatal(err)

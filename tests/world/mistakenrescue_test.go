@@ -10,7 +10,6 @@ import (
 	"testing"
 	"time"
 
-	"github.com/sheepdog-go/sheepdog/cluster/admin"
 	"github.com/sheepdog-go/sheepdog/cluster/manage"
 	"github.com/sheepdog-go/sheepdog/cluster/rescue"
 	"github.com/sheepdog-go/sheepdog/cluster/state"
@@ -83,7 +82,7 @@ func (k *mistake) returned(t *testing.T, w *World) {
 	k.alone.Start()
 	w.Until(time.Minute, "the node serves after a power cut", func() bool { return w.AllServe() })
 	w.Whole()
-	w.Until(time.Minute, "the status is running", func() bool { return conditionOf(k.old[1]).Is == admin.Running })
+	w.Until(time.Minute, "the status is running", func() bool { return conditionOf(k.old[1]).Is == manage.Running })
 	k.old[0].Scrap()
 	k.newer.areIn(k.guest, "with the node that has returned")
 	k.write(t, 9)
@@ -316,7 +315,7 @@ func TestMistakenRescueIsCancelled(t *testing.T) {
 		}
 		time.Sleep(10 * time.Second)
 		c := conditionOf(k.old[0])
-		if cancel := strings.Index(c.Next, "--cancel"); c.Is != admin.Superseded || cancel < 0 || strings.Index(c.Next, "--join") < cancel {
+		if cancel := strings.Index(c.Next, "--cancel"); c.Is != manage.Superseded || cancel < 0 || strings.Index(c.Next, "--join") < cancel {
 			t.Fatalf("%+v", c)
 		}
 		_, err := k.alone.UndoRescue()

@@ -4,7 +4,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/sheepdog-go/sheepdog/cluster/admin"
+	"github.com/sheepdog-go/sheepdog/cluster/manage"
 	"github.com/sheepdog-go/sheepdog/internal/app/daemon"
 )
 
@@ -45,7 +45,7 @@ func TestReplaceServesNoLostHistory(t *testing.T) {
 		third.Start()
 		w.Pass(time.Minute)
 		unserved := func() int {
-			h := admin.HealthOf(w.Map())
+			h := manage.HealthOf(w.Map())
 			return h.Waiting + h.Lost
 		}
 		want := unserved()

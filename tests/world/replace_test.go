@@ -10,7 +10,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/sheepdog-go/sheepdog/cluster/admin"
+	"github.com/sheepdog-go/sheepdog/cluster/manage"
 	"github.com/sheepdog-go/sheepdog/cluster/state"
 	"github.com/sheepdog-go/sheepdog/internal/app/daemon"
 	"github.com/sheepdog-go/sheepdog/objstore/vfs/simfs"
@@ -55,7 +55,7 @@ func (m *Machine) replaced(old *state.Node) {
 		}
 		st, err := m.Admin().Status(w.Ctx)
 		voters := m.Node().Voters()
-		return err == nil && st.Is == admin.Running && len(voters) == 3 && slices.Contains(voters, m.Node().UUID())
+		return err == nil && st.Is == manage.Running && len(voters) == 3 && slices.Contains(voters, m.Node().UUID())
 	})
 	now := w.Map().Node(old.ID)
 	if m.Node().Self().Node != old.ID || now.UUID == old.UUID || !slices.Contains(now.Former, old.UUID) || len(w.Map().Nodes) != 3 {
@@ -201,7 +201,7 @@ func TestReplaceNeverPassesLostGroupsForEmpty(t *testing.T) {
 				m.mustReplace()
 				for range 2 {
 					w.Pass(time.Minute)
-					if h := admin.HealthOf(w.Map()); h.Lost == 0 || h.Lost+h.Full != h.Groups {
+					if h := manage.HealthOf(w.Map()); h.Lost == 0 || h.Lost+h.Full != h.Groups {
 						t.Fatalf("groups: %+v", h)
 					}
 					m.Kill()

@@ -12,8 +12,8 @@ import (
 	"testing"
 	"time"
 
-	"github.com/sheepdog-go/sheepdog/cluster/admin"
 	"github.com/sheepdog-go/sheepdog/cluster/consensus"
+	"github.com/sheepdog-go/sheepdog/cluster/manage"
 	"github.com/sheepdog-go/sheepdog/cluster/rescue"
 	"github.com/sheepdog-go/sheepdog/cluster/state"
 	"github.com/sheepdog-go/sheepdog/cluster/wire"
@@ -102,7 +102,7 @@ func mustRejoin(t *testing.T, m *Machine) {
 	}
 }
 
-func conditionOf(m *Machine) admin.Told {
+func conditionOf(m *Machine) manage.Told {
 	told, _ := m.Admin().Condition(m.w.Ctx)
 	return told
 }
@@ -229,7 +229,7 @@ func TestN2N3OldMajorityKeepsRunning(t *testing.T) {
 					m.CutPower() // it stays superseded
 					m.Start()
 					w.Pass(3 * time.Second)
-					if _, serves := m.Serves(); serves || conditionOf(m).Is != admin.Superseded || !m.Node().RescuePending().Successor.Diverged {
+					if _, serves := m.Serves(); serves || conditionOf(m).Is != manage.Superseded || !m.Node().RescuePending().Successor.Diverged {
 						t.Fatalf("%s: serves %v, %+v", m.Host, serves, conditionOf(m))
 					}
 					_, err := m.Rescue()
@@ -570,7 +570,7 @@ func TestN4WaitingSurvivorDoesNotVote(t *testing.T) {
 		second.Start()
 		w.Machine(2).Start()
 		w.Pass(20 * time.Second)
-		if w.Leader() != nil || conditionOf(first).Is != admin.Rescuing {
+		if w.Leader() != nil || conditionOf(first).Is != manage.Rescuing {
 			t.Fatalf("a leader was elected with the vote of a node that waits for a rescue; %+v", conditionOf(first))
 		}
 		if r, err := second.Admin().RescueCancel(w.Ctx); err != nil || !slices.Equal(r.Nodes, []string{first.Host + Port}) {

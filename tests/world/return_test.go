@@ -11,7 +11,7 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/sheepdog-go/sheepdog/cluster/admin"
+	"github.com/sheepdog-go/sheepdog/cluster/manage"
 	"github.com/sheepdog-go/sheepdog/cluster/state"
 	"github.com/sheepdog-go/sheepdog/cluster/wire"
 	"github.com/sheepdog-go/sheepdog/tests/tier"
@@ -197,7 +197,7 @@ func TestInterruptedFormat(t *testing.T) {
 				format := func(m *Machine) error {
 					ctx, cancel := context.WithTimeout(w.Ctx, time.Minute)
 					defer cancel()
-					return m.Admin().Format(ctx, admin.FormatRequest{Copies: 3, PGs: 16})
+					return m.Admin().Format(ctx, manage.FormatRequest{Copies: 3, PGs: 16})
 				}
 				err := format(first)
 				first.Disturb(nil)

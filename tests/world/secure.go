@@ -12,7 +12,7 @@ import (
 	"time"
 
 	"github.com/sheepdog-go/sheepdog/cluster/access"
-	"github.com/sheepdog-go/sheepdog/cluster/admin"
+	"github.com/sheepdog-go/sheepdog/cluster/manage"
 	"github.com/sheepdog-go/sheepdog/cluster/state"
 	"github.com/sheepdog-go/sheepdog/cluster/trust"
 	"github.com/sheepdog-go/sheepdog/cluster/wire"
@@ -28,7 +28,7 @@ const joinPause = 50 * time.Millisecond
 
 // formatSecure founds a secure cluster on the first machine, which is the only one that runs, and
 // creates User.
-func (w *World) formatSecure(q admin.FormatRequest) error {
+func (w *World) formatSecure(q manage.FormatRequest) error {
 	founder := w.Machine(0)
 	n := founder.Node()
 	// A blank node trusts the owner of a real socket, which a simulated network does not have.
@@ -78,8 +78,8 @@ func (w *World) JoinToken(ctx context.Context) (token trust.Token, err error) {
 			continue
 		}
 		ctx, cancel := context.WithTimeout(ctx, 2*time.Second)
-		var made admin.JoinToken
-		made, err = m.Admin().CreateJoinToken(ctx, admin.JoinTokenRequest{})
+		var made manage.JoinToken
+		made, err = m.Admin().CreateJoinToken(ctx, manage.JoinTokenRequest{})
 		cancel()
 		if err == nil {
 			return trust.ParseToken(made.Token)

@@ -6,8 +6,8 @@ import (
 	"testing"
 	"time"
 
-	"github.com/sheepdog-go/sheepdog/cluster/admin"
 	"github.com/sheepdog-go/sheepdog/cluster/client"
+	"github.com/sheepdog-go/sheepdog/cluster/manage"
 	"github.com/sheepdog-go/sheepdog/cluster/state"
 	"github.com/sheepdog-go/sheepdog/cluster/wire"
 )
@@ -16,7 +16,7 @@ import (
 // a new node in.
 func TestSecureWorld(t *testing.T) {
 	Run(t, Options{Secure: true, Groups: 4}, func(t *testing.T, w *World) {
-		plain := admin.NewClientOn(w.Net.Host("stranger"), w.Machine(1).Host+Port)
+		plain := manage.NewClientOn(w.Net.Host("stranger"), w.Machine(1).Host+Port)
 		defer plain.Close()
 		if _, err := plain.Map(w.Ctx); err == nil {
 			t.Error("a client without credentials got the map")

@@ -11,7 +11,6 @@ import (
 	"testing"
 	"time"
 
-	"github.com/sheepdog-go/sheepdog/cluster/admin"
 	"github.com/sheepdog-go/sheepdog/cluster/client"
 	"github.com/sheepdog-go/sheepdog/cluster/manage"
 	"github.com/sheepdog-go/sheepdog/cluster/replica"
@@ -212,7 +211,7 @@ func TestTrashGoesBeforeWritesFail(t *testing.T) {
 			}
 			w.Propose(&state.Command{DeleteVDI: &state.DeleteVDI{Name: name}})
 		}
-		if st, err := w.Machine(0).Admin().Status(w.Ctx); err != nil || st.Trash == nil || *st.Trash != (admin.Trash{Items: 3, Bytes: 52 << 20}) {
+		if st, err := w.Machine(0).Admin().Status(w.Ctx); err != nil || st.Trash == nil || *st.Trash != (manage.Trash{Items: 3, Bytes: 52 << 20}) {
 			t.Errorf("the status shows the trash %+v: %v", st.Trash, err)
 		}
 		// Only one drive is short, so the other node's primaries depend on it.

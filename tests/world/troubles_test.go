@@ -12,8 +12,8 @@ import (
 	"testing"
 	"time"
 
-	"github.com/sheepdog-go/sheepdog/cluster/admin"
 	"github.com/sheepdog-go/sheepdog/cluster/client"
+	"github.com/sheepdog-go/sheepdog/cluster/manage"
 	"github.com/sheepdog-go/sheepdog/cluster/state"
 	"github.com/sheepdog-go/sheepdog/objstore/vfs/simfs"
 )
@@ -174,7 +174,7 @@ func (s *troubles) check() {
 			asked = m
 		}
 	}
-	var st admin.Status
+	var st manage.Status
 	ask := func() bool {
 		ctx, cancel := context.WithTimeout(s.Ctx, 10*time.Second) // the connection may be forgotten
 		defer cancel()
@@ -183,15 +183,15 @@ func (s *troubles) check() {
 		return err == nil
 	}
 	well := func() bool {
-		return ask() && slices.Contains([]admin.Condition{admin.Running, admin.Moving, admin.Degraded}, st.Is)
+		return ask() && slices.Contains([]manage.Condition{manage.Running, manage.Moving, manage.Degraded}, st.Is)
 	}
 	switch len(s.now) {
 	case 0:
-		s.soon("all is well, and said to be", func() bool { return s.WholeNow() && ask() && st.Is == admin.Running })
+		s.soon("all is well, and said to be", func() bool { return s.WholeNow() && ask() && st.Is == manage.Running })
 	case 1: // three copies, and one is away at most
 		x := s.now[0]
 		s.soon("the cluster works without "+x.m.Host, func() bool {
-			return well() && (!x.down || st.Is != admin.Degraded || st.Next == "start "+x.m.Host+Port)
+			return well() && (!x.down || st.Is != manage.Degraded || st.Next == "start "+x.m.Host+Port)
 		})
 	default:
 		s.Pass(20 * time.Second)

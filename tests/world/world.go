@@ -10,9 +10,9 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/sheepdog-go/sheepdog/cluster/admin"
 	"github.com/sheepdog-go/sheepdog/cluster/consensus/medium"
 	"github.com/sheepdog-go/sheepdog/cluster/gossip"
+	"github.com/sheepdog-go/sheepdog/cluster/manage"
 	"github.com/sheepdog-go/sheepdog/cluster/memnet"
 	"github.com/sheepdog-go/sheepdog/cluster/state"
 	"github.com/sheepdog-go/sheepdog/cluster/trust"
@@ -164,13 +164,13 @@ func (w *World) Found() {
 // Format makes a cluster of all nodes that run. In a secure world only the first may run yet.
 func (w *World) Format() {
 	w.T.Helper()
-	if err := w.TryFormat(admin.FormatRequest{Copies: w.options.Copies, MinCopies: w.options.MinCopies, PGs: w.options.Groups, Few: w.options.Copies > w.options.Nodes}); err != nil {
+	if err := w.TryFormat(manage.FormatRequest{Copies: w.options.Copies, MinCopies: w.options.MinCopies, PGs: w.options.Groups, Few: w.options.Copies > w.options.Nodes}); err != nil {
 		w.T.Fatalf("format: %v", err)
 	}
 }
 
 // TryFormat is Format with other settings than those of Options, and returns its error.
-func (w *World) TryFormat(q admin.FormatRequest) error {
+func (w *World) TryFormat(q manage.FormatRequest) error {
 	if w.options.Level != 0 {
 		w.ClaimLevel(w.options.Level)
 		defer w.ClaimLevel(0)

@@ -13,7 +13,8 @@ import (
 	"syscall"
 	"time"
 
-	"github.com/sheepdog-go/sheepdog/cluster/admin"
+	"github.com/sheepdog-go/sheepdog/cluster/manage"
+	"github.com/sheepdog-go/sheepdog/cluster/monitor"
 	"github.com/sheepdog-go/sheepdog/cluster/state"
 )
 
@@ -28,30 +29,30 @@ type Cluster struct {
 	clock   time.Time
 	addrs   []string
 	stopped []bool
-	usage   admin.Usage
+	usage   manage.Usage
 
 	findings []string
 	repaired uint64
-	levels   map[int]int                 // of nodes whose program is not the newest
-	clients  map[int][]admin.ClientLevel // by the node that they follow
-	disks    map[int][]admin.Disk        // of nodes to which some were added or whose were removed
-	waits    map[int][]admin.Wait
+	levels   map[int]int                  // of nodes whose program is not the newest
+	clients  map[int][]manage.ClientLevel // by the node that they follow
+	disks    map[int][]manage.Disk        // of nodes to which some were added or whose were removed
+	waits    map[int][]manage.Wait
 }
 
 // New returns an unformatted cluster whose nodes shall have these addresses.
 func New(addrs ...string) *Cluster {
-	return &Cluster{m: state.New(), changed: make(chan struct{}), clock: Start, addrs: addrs, stopped: make([]bool, len(addrs)), usage: admin.Usage{}}
+	return &Cluster{m: state.New(), changed: make(chan struct{}), clock: Start, addrs: addrs, stopped: make([]bool, len(addrs)), usage: manage.Usage{}}
 }
 
 // Node is the i-th node, as the API sees it.
 func (c *Cluster) Node(i int) *Node { return &Node{c: c, i: i} }
 
 // SetWaits says what requests of a node wait for.
-func (c *Cluster) SetWaits(node int, waits ...admin.Wait) {
+func (c *Cluster) SetWaits(node int, waits ...manage.Wait) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if c.waits == nil {
-		c.waits = map[int][]admin.Wait{}
+		c.waits = map[int][]manage.Wait{}
 	}
 	c.waits[node] = waits
 }
@@ -88,11 +89,11 @@ func (c *Cluster) SetLevel(i, level int) {
 }
 
 // SetClients says who follows the map by way of node i.
-func (c *Cluster) SetClients(i int, list ...admin.ClientLevel) {
+func (c *Cluster) SetClients(i int, list ...manage.ClientLevel) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if c.clients == nil {
-		c.clients = map[int][]admin.ClientLevel{}
+		c.clients = map[int][]manage.ClientLevel{}
 	}
 	c.clients[i] = list
 }
@@ -238,7 +239,7 @@ func (n *Node) Propose(_ context.Context, cmd *state.Command) (state.Result, err
 	return n.c.Apply(cmd), nil
 }
 
-func (n *Node) Format(_ context.Context, r admin.FormatRequest) error {
+func (n *Node) Format(_ context.Context, r manage.FormatRequest) error {
 	n.c.mu.Lock()
 	defer n.c.mu.Unlock()
 	if len(n.c.m.Nodes) == 0 {
@@ -256,10 +257,10 @@ func (n *Node) Format(_ context.Context, r admin.FormatRequest) error {
 	return nil
 }
 
-func (n *Node) Met() []admin.Peer {
-	var list []admin.Peer
+func (n *Node) Met() []monitor.Peer {
+	var list []monitor.Peer
 	for i, addr := range n.c.addrs {
-		list = append(list, admin.Peer{UUID: uuid(i), Addr: addr, VNodes: 64})
+		list = append(list, monitor.Peer{UUID: uuid(i), Addr: addr, VNodes: 64})
 	}
 	return list
 }
@@ -279,11 +280,11 @@ func (n *Node) Voters() (list []string) {
 	return list
 }
 
-func (n *Node) Self() admin.Self {
+func (n *Node) Self() manage.Self {
 	n.c.mu.Lock()
 	level, clients, waits := n.c.level(n.i), n.c.clients[n.i], n.c.waits[n.i]
 	n.c.mu.Unlock()
-	return admin.Self{Level: level, Clients: clients, Waits: waits, Pid: 1000 + n.i, Version: "test", Started: Start, Leader: n.i == 0, Lease: true, Index: n.Map().Index,
+	return manage.Self{Level: level, Clients: clients, Waits: waits, Pid: 1000 + n.i, Version: "test", Started: Start, Leader: n.i == 0, Lease: true, Index: n.Map().Index,
 		Disks: n.disks(), Counters: map[string]uint64{"reads": 1}}
 }
 
@@ -291,10 +292,10 @@ func (n *Node) Self() admin.Self {
 func (n *Node) ResyncBytes() uint64 { return 0 }
 
 // Usage gives it all to the first node, so that sums come out right.
-func (n *Node) Usage() admin.Usage {
+func (n *Node) Usage() manage.Usage {
 	n.c.mu.Lock()
 	defer n.c.mu.Unlock()
-	u := admin.Usage{}
+	u := manage.Usage{}
 	if n.i == 0 {
 		for vid, bytes := range n.c.usage {
 			u[vid] = bytes
@@ -303,7 +304,7 @@ func (n *Node) Usage() admin.Usage {
 	return u
 }
 
-func (n *Node) Check(_ context.Context, only []uint32, event func(admin.CheckEvent)) error {
+func (n *Node) Check(_ context.Context, only []uint32, event func(manage.CheckEvent)) error {
 	n.c.mu.Lock()
 	findings, repaired := n.c.findings, n.c.repaired
 	n.c.mu.Unlock()
@@ -312,7 +313,7 @@ func (n *Node) Check(_ context.Context, only []uint32, event func(admin.CheckEve
 	}
 	if n.i == 0 {
 		for _, f := range findings {
-			event(admin.CheckEvent{Finding: f})
+			event(manage.CheckEvent{Finding: f})
 		}
 	}
 	var checked []uint32
@@ -321,7 +322,7 @@ func (n *Node) Check(_ context.Context, only []uint32, event func(admin.CheckEve
 			checked = append(checked, uint32(g.ID))
 		}
 	}
-	event(admin.CheckEvent{Groups: len(checked), Total: len(checked), Checked: checked, Objects: 7, Repaired: repaired})
+	event(manage.CheckEvent{Groups: len(checked), Total: len(checked), Checked: checked, Objects: 7, Repaired: repaired})
 	return nil
 }
 
@@ -332,21 +333,21 @@ func (n *Node) Stop() {
 }
 
 // disks are one, unless AddDisk or RemoveDisk changed that.
-func (n *Node) disks() []admin.Disk {
+func (n *Node) disks() []manage.Disk {
 	n.c.mu.Lock()
 	defer n.c.mu.Unlock()
 	if list, ok := n.c.disks[n.i]; ok {
 		return list
 	}
-	return []admin.Disk{{ID: fmt.Sprintf("disk-%d", n.i), Path: fmt.Sprintf("/disk%d", n.i), Size: 76 << 30, Used: 236 << 20, Avail: 75 << 30, State: "ok", Inodes: 1 << 20,
+	return []manage.Disk{{ID: fmt.Sprintf("disk-%d", n.i), Path: fmt.Sprintf("/disk%d", n.i), Size: 76 << 30, Used: 236 << 20, Avail: 75 << 30, State: "ok", Inodes: 1 << 20,
 		Groups: 64, Data: new(uint64(200 << 20))}}
 }
 
-func (n *Node) setDisks(list []admin.Disk) {
+func (n *Node) setDisks(list []manage.Disk) {
 	n.c.mu.Lock()
 	defer n.c.mu.Unlock()
 	if n.c.disks == nil {
-		n.c.disks = map[int][]admin.Disk{}
+		n.c.disks = map[int][]manage.Disk{}
 	}
 	n.c.disks[n.i] = list
 }
@@ -354,17 +355,17 @@ func (n *Node) setDisks(list []admin.Disk) {
 // AddDisk adds one that is empty.
 func (n *Node) AddDisk(_ context.Context, dir string) error {
 	list := n.disks()
-	if slices.ContainsFunc(list, func(d admin.Disk) bool { return d.Path == dir }) {
+	if slices.ContainsFunc(list, func(d manage.Disk) bool { return d.Path == dir }) {
 		return fmt.Errorf("add disk %s: it is a disk of this node already: %w", dir, fs.ErrExist)
 	}
-	n.setDisks(append(slices.Clone(list), admin.Disk{ID: "disk-of-" + dir, Path: dir, Size: 10 << 30, Avail: 10 << 30, State: "ok", Inodes: 1 << 20}))
+	n.setDisks(append(slices.Clone(list), manage.Disk{ID: "disk-of-" + dir, Path: dir, Size: 10 << 30, Avail: 10 << 30, State: "ok", Inodes: 1 << 20}))
 	return nil
 }
 
 // RemoveDisk removes one at once.
 func (n *Node) RemoveDisk(disk string) error {
 	list := n.disks()
-	i := slices.IndexFunc(list, func(d admin.Disk) bool { return d.Path == disk || d.ID == disk })
+	i := slices.IndexFunc(list, func(d manage.Disk) bool { return d.Path == disk || d.ID == disk })
 	switch {
 	case i < 0:
 		return fmt.Errorf("remove disk %s: it is no disk of this node: %w", disk, fs.ErrNotExist)

@@ -7,11 +7,12 @@ import (
 	"github.com/sheepdog-go/sheepdog/cluster/admin"
 	"github.com/sheepdog-go/sheepdog/cluster/admin/admintest"
 	"github.com/sheepdog-go/sheepdog/cluster/events"
+	"github.com/sheepdog-go/sheepdog/cluster/manage"
 )
 
 func TestOnlyOperatorsSeeWhoOrderedAnEvent(t *testing.T) {
 	node := admintest.New("127.0.0.1:7000").Node(0)
-	if err := node.Format(t.Context(), admin.FormatRequest{Copies: 1, PGs: 4}); err != nil {
+	if err := node.Format(t.Context(), manage.FormatRequest{Copies: 1, PGs: 4}); err != nil {
 		t.Fatal(err)
 	}
 	o := &admin.Overview{Map: node.Map(), Log: []events.Entry{{Text: "VDI a was deleted", By: "alice"}, {Text: "User bob was created", Private: true}}}

@@ -34,12 +34,12 @@ type family struct {
 
 // branch is a VDI and its clones.
 type branch struct {
-	admin.VDI
+	manage.VDI
 	Load   traffic.Load
 	Clones []*branch
 	Sought bool // its name is the query
 	// Found are the snapshots that match the query, which it repeats in FoundBy.
-	Found   []admin.Snapshot
+	Found   []manage.Snapshot
 	FoundBy string
 	Locks   []string // its clients
 	Acts    bool     // the viewer may change it
@@ -49,7 +49,7 @@ type branch struct {
 	parent         *branch
 }
 
-func newBranch(v *admin.VDI, load traffic.Load, query string, viewer admin.Viewer) *branch {
+func newBranch(v *manage.VDI, load traffic.Load, query string, viewer admin.Viewer) *branch {
 	b := &branch{VDI: *v, Load: load, Sought: v.Name == query, Acts: viewer.Operates}
 	if b.Found = foundSnapshots(v, query); b.Found != nil {
 		b.FoundBy = query
@@ -68,8 +68,8 @@ func newBranch(v *admin.VDI, load traffic.Load, query string, viewer admin.Viewe
 
 // newFamily arranges the VDIs of a listing. ranks are those of its order, or nil for that by name.
 // It does not change all.
-func newFamily(all []admin.VDI, loads map[string]traffic.Load, ranks map[string]rank, l listing, viewer admin.Viewer) family {
-	var vdis []*admin.VDI
+func newFamily(all []manage.VDI, loads map[string]traffic.Load, ranks map[string]rank, l listing, viewer admin.Viewer) family {
+	var vdis []*manage.VDI
 	for i := range all {
 		if _, ranked := ranks[all[i].Name]; (ranked || ranks == nil) && l.has(&all[i]) {
 			vdis = append(vdis, &all[i])
@@ -79,7 +79,7 @@ func newFamily(all []admin.VDI, loads map[string]traffic.Load, ranks map[string]
 	if tree { // the name that was asked for must be on the first page
 		ranks = map[string]rank{l.Query: {value: 1}}
 	}
-	slices.SortFunc(vdis, func(a, b *admin.VDI) int {
+	slices.SortFunc(vdis, func(a, b *manage.VDI) int {
 		return cmp.Or(cmp.Compare(ranks[b.Name].value, ranks[a.Name].value), compareNames(a.Name, b.Name))
 	})
 	f := family{listing: l, Total: len(all), Found: len(vdis), Pages: (len(vdis) + vdisShown - 1) / vdisShown}
@@ -170,7 +170,7 @@ func (b *branch) Older() int {
 	return max(0, len(b.listed())-snapshotsShown)
 }
 
-func (b *branch) listed() []admin.Snapshot {
+func (b *branch) listed() []manage.Snapshot {
 	if b.Found != nil {
 		return b.Found
 	}
@@ -178,4 +178,4 @@ func (b *branch) listed() []admin.Snapshot {
 }
 
 // Newest are the snapshots to show.
-func (b *branch) Newest() []admin.Snapshot { return b.listed()[b.Older():] }
+func (b *branch) Newest() []manage.Snapshot { return b.listed()[b.Older():] }

@@ -8,7 +8,7 @@ import (
 	"strconv"
 	"strings"
 
-	"github.com/sheepdog-go/sheepdog/cluster/admin"
+	"github.com/sheepdog-go/sheepdog/cluster/manage"
 )
 
 // listing is the viewer's choice of VDIs. It is kept in the page's address.
@@ -51,20 +51,20 @@ func (l listing) Link(page int) string {
 	return "?" + address.Encode() + "#vdis"
 }
 
-func (l listing) has(v *admin.VDI) bool {
+func (l listing) has(v *manage.VDI) bool {
 	health := string(v.Health)
 	return found(v, l.Query) && (l.Health == "" || l.Health == health || l.Health == unwell && health != "" && health != "healthy")
 }
 
 // found reports whether the query matches a VDI or one of its snapshots.
-func found(v *admin.VDI, query string) bool {
+func found(v *manage.VDI, query string) bool {
 	return matches(v.Name, query) || len(foundSnapshots(v, query)) > 0
 }
 
 // seeksSnapshots needs the colon, because the tags that rules give would match most numbers.
 func seeksSnapshots(query string) bool { return strings.Contains(query, ":") }
 
-func foundSnapshots(v *admin.VDI, query string) (list []admin.Snapshot) {
+func foundSnapshots(v *manage.VDI, query string) (list []manage.Snapshot) {
 	for _, s := range v.Snapshots {
 		if snapshotMatches(v.Name, s, query) {
 			list = append(list, s)
@@ -74,7 +74,7 @@ func foundSnapshots(v *admin.VDI, query string) (list []admin.Snapshot) {
 }
 
 // snapshotMatches finds a snapshot by its tag or its number.
-func snapshotMatches(name string, s admin.Snapshot, query string) bool {
+func snapshotMatches(name string, s manage.Snapshot, query string) bool {
 	return seeksSnapshots(query) && (matches(name+":"+s.Tag, query) || query == fmt.Sprint(name, ":", s.ID))
 }
 

@@ -8,6 +8,7 @@ import (
 
 	"github.com/sheepdog-go/sheepdog/cluster/admin"
 	"github.com/sheepdog-go/sheepdog/cluster/admin/traffic"
+	"github.com/sheepdog-go/sheepdog/cluster/manage"
 )
 
 // rank is a VDI's place in an order. The greatest value comes first.
@@ -18,17 +19,17 @@ type rank struct {
 
 // orders are the lists that a viewer can choose. Each ranks the VDIs that it is about.
 var orders = map[string]func(*admin.Overview) map[string]rank{
-	"size":     by(func(v *admin.VDI, _ traffic.Load) float64 { return float64(v.Size) }),
-	"used":     by(func(v *admin.VDI, _ traffic.Load) float64 { return float64(*cmp.Or(v.Used, new(uint64))) }),
-	"traffic":  by(func(_ *admin.VDI, l traffic.Load) float64 { return l.Read.Bytes + l.Write.Bytes }),
-	"requests": by(func(_ *admin.VDI, l traffic.Load) float64 { return l.Read.Requests + l.Write.Requests }),
-	"latency":  by(func(_ *admin.VDI, l traffic.Load) float64 { return l.Read.Plus(l.Write).Latency }),
+	"size":     by(func(v *manage.VDI, _ traffic.Load) float64 { return float64(v.Size) }),
+	"used":     by(func(v *manage.VDI, _ traffic.Load) float64 { return float64(*cmp.Or(v.Used, new(uint64))) }),
+	"traffic":  by(func(_ *manage.VDI, l traffic.Load) float64 { return l.Read.Bytes + l.Write.Bytes }),
+	"requests": by(func(_ *manage.VDI, l traffic.Load) float64 { return l.Read.Requests + l.Write.Requests }),
+	"latency":  by(func(_ *manage.VDI, l traffic.Load) float64 { return l.Read.Plus(l.Write).Latency }),
 	"backup":   backupAges,
 	"mirror":   mirrorAges,
 }
 
 // by is an order of all VDIs.
-func by(value func(*admin.VDI, traffic.Load) float64) func(*admin.Overview) map[string]rank {
+func by(value func(*manage.VDI, traffic.Load) float64) func(*admin.Overview) map[string]rank {
 	return func(o *admin.Overview) map[string]rank {
 		ranks, all := map[string]rank{}, o.VDIs()
 		for i := range all {

@@ -14,7 +14,7 @@ import (
 
 func TestOrders(t *testing.T) {
 	cluster := admintest.New("a:7000")
-	if err := cluster.Node(0).Format(t.Context(), admin.FormatRequest{Copies: 1, PGs: 1}); err != nil {
+	if err := cluster.Node(0).Format(t.Context(), manage.FormatRequest{Copies: 1, PGs: 1}); err != nil {
 		t.Fatal(err)
 	}
 	for _, name := range strings.Fields("exempt fresh never old") {

@@ -14,6 +14,7 @@ import (
 	"github.com/sheepdog-go/sheepdog/cluster/admin"
 	"github.com/sheepdog-go/sheepdog/cluster/admin/admintest"
 	"github.com/sheepdog-go/sheepdog/cluster/health"
+	"github.com/sheepdog-go/sheepdog/cluster/manage"
 	"github.com/sheepdog-go/sheepdog/cluster/state"
 )
 
@@ -38,7 +39,7 @@ func TestPageFollowsTheCluster(t *testing.T) {
 	await(t, url, "There is no cluster yet")
 	await(t, url+"page/page.css", "color-scheme")
 
-	if err := cluster.Node(0).Format(t.Context(), admin.FormatRequest{Copies: 3, PGs: 4}); err != nil {
+	if err := cluster.Node(0).Format(t.Context(), manage.FormatRequest{Copies: 3, PGs: 4}); err != nil {
 		t.Fatal(err)
 	}
 	cluster.Apply(&state.Command{CreateVDI: &state.CreateVDI{Name: "<i>", Size: 1 << 30}})
@@ -106,13 +107,13 @@ func TestFindingsReadWellTogether(t *testing.T) {
 // Pools with different numbers of copies once made a healthy cluster read "in 4 of 8 groups".
 func TestAllCopiesOfTwoPoolsAreInSync(t *testing.T) {
 	cluster := admintest.New("127.0.0.1:7000", "127.0.0.2:7000", "127.0.0.3:7000")
-	if err := cluster.Node(0).Format(t.Context(), admin.FormatRequest{Copies: 3, PGs: 4}); err != nil {
+	if err := cluster.Node(0).Format(t.Context(), manage.FormatRequest{Copies: 3, PGs: 4}); err != nil {
 		t.Fatal(err)
 	}
 	cluster.Apply(&state.Command{CreateVDI: &state.CreateVDI{Name: "two", Size: 1 << 20, Copies: 2}})
 	m := cluster.Node(0).Map()
-	o := &admin.Overview{Map: m, Nodes: []admin.Node{{Self: &admin.Self{Lease: true}}}}
-	o.Status.Health = admin.Health{Groups: len(m.Groups), Full: len(m.Groups)}
+	o := &admin.Overview{Map: m, Nodes: []manage.Node{{Self: &manage.Self{Lease: true}}}}
+	o.Status.Health = manage.Health{Groups: len(m.Groups), Full: len(m.Groups)}
 	var page strings.Builder
 	if err := html.Execute(&page, newView(o, listing{}, admin.Viewer{})); err != nil || len(m.Pools) != 2 || !strings.Contains(page.String(), "in all 8 groups") {
 		t.Error(err, len(m.Pools), page.String())
@@ -120,16 +121,16 @@ func TestAllCopiesOfTwoPoolsAreInSync(t *testing.T) {
 }
 
 func TestFamily(t *testing.T) {
-	circle := newFamily([]admin.VDI{{Name: "a", From: "b:1"}, {Name: "b", From: "a:1"}}, nil, nil, listing{}, admin.Viewer{})
+	circle := newFamily([]manage.VDI{{Name: "a", From: "b:1"}, {Name: "b", From: "a:1"}}, nil, nil, listing{}, admin.Viewer{})
 	if len(circle.Roots) != 1 || len(circle.Roots[0].Clones) != 1 {
 		t.Errorf("two VDIs that descend from each other's names: %+v", circle)
 	}
 }
 
 func TestManyVDIsAreFilteredAndPaged(t *testing.T) {
-	many := make([]admin.VDI, 3000)
+	many := make([]manage.VDI, 3000)
 	for i := range many {
-		many[i] = admin.VDI{Name: fmt.Sprint("vm-", len(many)-i), Health: "healthy"}
+		many[i] = manage.VDI{Name: fmt.Sprint("vm-", len(many)-i), Health: "healthy"}
 	}
 	many[0].Health, many[1].Health = "paused", "degraded"
 	for address, want := range map[string]string{
@@ -150,15 +151,15 @@ func TestManyVDIsAreFilteredAndPaged(t *testing.T) {
 }
 
 func TestASharedFileSystemCountsOnce(t *testing.T) {
-	node := admin.Node{Self: &admin.Self{Disks: []admin.Disk{{FileSystem: "one", Size: 100, Avail: 30}}}}
-	if size, free := rawSpace([]admin.Node{node, node, {}}); size != 100 || free != 30 {
+	node := manage.Node{Self: &manage.Self{Disks: []manage.Disk{{FileSystem: "one", Size: 100, Avail: 30}}}}
+	if size, free := rawSpace([]manage.Node{node, node, {}}); size != 100 || free != 30 {
 		t.Errorf("%d of %d bytes are free", free, size)
 	}
 }
 
 func TestButtonsAndAttributesAreForOperators(t *testing.T) {
 	cluster := admintest.New("127.0.0.1:7000")
-	if err := cluster.Node(0).Format(t.Context(), admin.FormatRequest{Copies: 1, PGs: 4}); err != nil {
+	if err := cluster.Node(0).Format(t.Context(), manage.FormatRequest{Copies: 1, PGs: 4}); err != nil {
 		t.Fatal(err)
 	}
 	for _, name := range []string{`"><i>`, "gone"} {
@@ -166,7 +167,7 @@ func TestButtonsAndAttributesAreForOperators(t *testing.T) {
 	}
 	cluster.Apply(&state.Command{SetVDI: &state.SetVDI{Name: `"><i>`, Attributes: []state.Attribute{{Key: []byte("<i>"), Value: []byte("hidden-value")}}}})
 	cluster.Apply(&state.Command{DeleteVDI: &state.DeleteVDI{Name: "gone"}})
-	o := &admin.Overview{Map: cluster.Node(0).Map(), Nodes: []admin.Node{{}}}
+	o := &admin.Overview{Map: cluster.Node(0).Map(), Nodes: []manage.Node{{}}}
 	for _, operates := range []bool{true, false} {
 		var page strings.Builder
 		if err := html.Execute(&page, newView(o, listing{}, admin.Viewer{Operates: operates})); err != nil || strings.Contains(page.String(), "<i>") {
@@ -181,22 +182,22 @@ func TestButtonsAndAttributesAreForOperators(t *testing.T) {
 }
 
 func TestTheExactNameIsFoundAmongMany(t *testing.T) {
-	var many []admin.VDI
+	var many []manage.VDI
 	for i := range 1000 {
-		many = append(many, admin.VDI{Name: fmt.Sprintf("a%03dvm", i)})
+		many = append(many, manage.VDI{Name: fmt.Sprintf("a%03dvm", i)})
 	}
-	many = append(many, admin.VDI{Name: "vm", Snapshots: make([]admin.Snapshot, 50)})
+	many = append(many, manage.VDI{Name: "vm", Snapshots: make([]manage.Snapshot, 50)})
 	if first := newFamily(many, nil, nil, listing{Query: "vm"}, admin.Viewer{}).Roots[0]; first.Name != "vm" || len(first.Newest()) != 50 {
 		t.Errorf("%s with %d snapshots", first.Name, len(first.Newest()))
 	}
 }
 
 func TestSnapshotsAreFound(t *testing.T) {
-	base := admin.VDI{Name: "base", Snapshots: []admin.Snapshot{{ID: 1, Tag: "golden"}}}
+	base := manage.VDI{Name: "base", Snapshots: []manage.Snapshot{{ID: 1, Tag: "golden"}}}
 	for id := range uint32(2 * snapshotsShown) {
-		base.Snapshots = append(base.Snapshots, admin.Snapshot{ID: id + 2, Tag: fmt.Sprint("auto-", id)})
+		base.Snapshots = append(base.Snapshots, manage.Snapshot{ID: id + 2, Tag: fmt.Sprint("auto-", id)})
 	}
-	all := []admin.VDI{base, {Name: "golden"}}
+	all := []manage.VDI{base, {Name: "golden"}}
 	for query, want := range map[string]string{"base:golden": "base [1]", ":GOLD": "base [1]", "base:3": "base [3]", "golden": "golden []", "base:none": "", "19": ""} {
 		got := ""
 		for _, b := range newFamily(all, nil, nil, listing{Query: query}, admin.Viewer{}).Roots {

@@ -32,7 +32,7 @@ type tenantView struct {
 type term struct{ Title, Text string }
 
 type tenantVDI struct {
-	admin.VDI
+	manage.VDI
 	Rule, Limits string
 	Locks        []string
 }

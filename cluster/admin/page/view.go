@@ -41,14 +41,14 @@ type view struct {
 
 // card is a node.
 type card struct {
-	*admin.Node
+	*manage.Node
 	Addr      string
 	Drives    []drive
 	Acts      bool   // the viewer may drain it
 	Advises   bool   // the map is current, so the advice that follows from it holds
 	Word      string // its state
 	Tone      tone
-	Resync    admin.Progress
+	Resync    manage.Progress
 	Needed    string
 	Drain     string // how far it is, and what its removal costs
 	DrainTone tone
@@ -57,7 +57,7 @@ type card struct {
 
 // drive is a drive of a card.
 type drive struct {
-	admin.Disk
+	manage.Disk
 	Slow bool
 }
 
@@ -109,7 +109,7 @@ func newView(o *admin.Overview, wanted listing, viewer admin.Viewer) *view {
 }
 
 // rawSpace counts a file system once, however many drives and nodes are on it.
-func rawSpace(nodes []admin.Node) (size, free uint64) {
+func rawSpace(nodes []manage.Node) (size, free uint64) {
 	seen := map[string]bool{}
 	for _, n := range nodes {
 		if n.Self == nil {
@@ -158,7 +158,7 @@ func (v *view) Current() bool {
 	return false
 }
 
-func newCard(o *admin.Overview, n admin.Node) card {
+func newCard(o *admin.Overview, n manage.Node) card {
 	c := card{Node: &n, Addr: n.Addr(), Word: n.State, Tone: busy, Resync: o.Resync[n.ID], Needed: o.Needed[n.ID]}
 	if n.Removal != nil {
 		c.Drain, c.DrainTone = drainOf(o.Map, n)
@@ -196,7 +196,7 @@ func newCard(o *admin.Overview, n admin.Node) card {
 }
 
 // drainOf says what `sheep node list` and `sheep node drain` say of a node that is being drained.
-func drainOf(m *state.Map, n admin.Node) (string, tone) {
+func drainOf(m *state.Map, n manage.Node) (string, tone) {
 	d := manage.Drain{Removal: *n.Removal, Blocked: n.Blocked}
 	outlook := strings.TrimSuffix(d.Outlook(m.NodeName), ": "+d.Cost()) // the note has the cost
 	text := "Draining: " + cmp.Or(outlook, "empty, can be removed") + "." + d.CostNote()

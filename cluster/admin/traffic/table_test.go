@@ -5,9 +5,9 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/sheepdog-go/sheepdog/cluster/admin"
 	"github.com/sheepdog-go/sheepdog/cluster/admin/admintest"
 	"github.com/sheepdog-go/sheepdog/cluster/admin/traffic"
+	"github.com/sheepdog-go/sheepdog/cluster/manage"
 	"github.com/sheepdog-go/sheepdog/cluster/state"
 )
 
@@ -15,7 +15,7 @@ func TestTableFollowsItsVDI(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		cluster := admintest.New("a:7000")
 		node := cluster.Node(0)
-		if err := node.Format(t.Context(), admin.FormatRequest{Copies: 1, PGs: 1}); err != nil {
+		if err := node.Format(t.Context(), manage.FormatRequest{Copies: 1, PGs: 1}); err != nil {
 			t.Fatal(err)
 		}
 		cluster.Apply(&state.Command{CreateVDI: &state.CreateVDI{Name: "old", Size: 512}})

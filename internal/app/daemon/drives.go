@@ -3,8 +3,8 @@ package daemon
 import (
 	"slices"
 
-	"github.com/sheepdog-go/sheepdog/cluster/admin"
 	"github.com/sheepdog-go/sheepdog/cluster/manage"
+	"github.com/sheepdog-go/sheepdog/cluster/monitor"
 	"github.com/sheepdog-go/sheepdog/cluster/node"
 	"github.com/sheepdog-go/sheepdog/cluster/state"
 )
@@ -16,14 +16,14 @@ func (l *localNode) shares() []manage.Share {
 }
 
 // driveMeters are the measurements of the drives that work.
-func (l *localNode) driveMeters() (list []admin.DriveMeter) {
+func (l *localNode) driveMeters() (list []monitor.DriveMeter) {
 	m, self, disks := l.Map(), l.n.Self(), l.Disks()
 	filling := slices.ContainsFunc(disks, func(d node.DiskInfo) bool { return d.State == node.DiskFilling || d.State == node.DiskRemoving }) ||
 		receives(m, self)
 	for _, d := range disks {
 		if d.Store != nil && d.Store.Err() == nil {
 			avoid := func(slow bool) { l.Engine().AvoidDrive(d.Store, slow) }
-			list = append(list, admin.DriveMeter{ID: d.UUID, Times: admin.DriveTimes(d.Store.DriveTimes()), Filling: filling, Avoid: avoid})
+			list = append(list, monitor.DriveMeter{ID: d.UUID, Times: monitor.DriveTimes(d.Store.DriveTimes()), Filling: filling, Avoid: avoid})
 		}
 	}
 	return list

@@ -6,7 +6,7 @@ import (
 	"net"
 	"time"
 
-	"github.com/sheepdog-go/sheepdog/cluster/admin"
+	"github.com/sheepdog-go/sheepdog/cluster/manage"
 	"github.com/sheepdog-go/sheepdog/cluster/node"
 	"github.com/sheepdog-go/sheepdog/cluster/state"
 	"github.com/sheepdog-go/sheepdog/cluster/wire"
@@ -113,7 +113,7 @@ func (o *Options) clusterAt(ctx context.Context, addr, ours string) string {
 			return theirs
 		}
 	}
-	c := admin.NewClientOn(o.network(), addr)
+	c := manage.NewClientOn(o.network(), addr)
 	defer c.Close()
 	st, err := c.Status(ctx)
 	if err != nil {
@@ -123,9 +123,9 @@ func (o *Options) clusterAt(ctx context.Context, addr, ours string) string {
 }
 
 // JoinTargets tells the admin API how --join has fared.
-func (l *localNode) joinTargets() (list []admin.JoinTarget) {
+func (l *localNode) joinTargets() (list []manage.JoinTarget) {
 	for _, t := range l.n.JoinTargets() {
-		list = append(list, admin.JoinTarget(t))
+		list = append(list, manage.JoinTarget(t))
 	}
 	return list
 }

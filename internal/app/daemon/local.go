@@ -11,6 +11,7 @@ import (
 	"github.com/sheepdog-go/sheepdog/cluster/admin"
 	"github.com/sheepdog-go/sheepdog/cluster/aside"
 	"github.com/sheepdog-go/sheepdog/cluster/manage"
+	"github.com/sheepdog-go/sheepdog/cluster/monitor"
 	"github.com/sheepdog-go/sheepdog/cluster/node"
 	"github.com/sheepdog-go/sheepdog/cluster/replica"
 	"github.com/sheepdog-go/sheepdog/cluster/state"
@@ -48,22 +49,22 @@ func (l *localNode) Wait(ctx context.Context, index uint64) error {
 	return l.n.WaitApplied(ctx, index)
 }
 
-func (l *localNode) Format(ctx context.Context, r admin.FormatRequest) error {
+func (l *localNode) Format(ctx context.Context, r manage.FormatRequest) error {
 	return l.n.FormatWith(ctx, r.Command(), r.Authority)
 }
 
-func (l *localNode) Met() []admin.Peer {
-	var list []admin.Peer
+func (l *localNode) Met() []monitor.Peer {
+	var list []monitor.Peer
 	for _, m := range l.n.Met() {
-		list = append(list, admin.Peer{UUID: m.UUID, Addr: m.Addr, Zone: m.Zone, VNodes: m.VNodes, Cluster: m.Cluster, Gone: m.Gone})
+		list = append(list, monitor.Peer{UUID: m.UUID, Addr: m.Addr, Zone: m.Zone, VNodes: m.VNodes, Cluster: m.Cluster, Gone: m.Gone})
 	}
 	return list
 }
 
-func (l *localNode) Self() admin.Self {
+func (l *localNode) Self() manage.Self {
 	node := l.n
-	s := admin.Self{Pid: os.Getpid(), Version: version.String(), Started: l.n.started, Leader: node.IsLeader(), Voter: slices.Contains(node.Voters(), node.UUID()), Lease: node.Leased(), Index: node.Map().Index,
-		Disks: []admin.Disk{}, Counters: map[string]uint64{}, Goroutines: runtime.NumGoroutine()}
+	s := manage.Self{Pid: os.Getpid(), Version: version.String(), Started: l.n.started, Leader: node.IsLeader(), Voter: slices.Contains(node.Voters(), node.UUID()), Lease: node.Leased(), Index: node.Map().Index,
+		Disks: []manage.Disk{}, Counters: map[string]uint64{}, Goroutines: runtime.NumGoroutine()}
 	s.Name, s.Voters = node.Name(), len(node.Voters())
 	s.Hostname, _ = os.Hostname()
 	s.LeasesLost, s.DriveHangs = node.LeasesLost(), node.DriveHangs()
@@ -84,14 +85,14 @@ func (l *localNode) Self() admin.Self {
 			s.Aside = append(s.Aside, manage.Aside{Dir: st.AsideDir(), Roots: roots})
 		}
 	}
-	s.Rot = admin.Rot{Repaired: uint64(stats.RotRepaired.Load() + mended), Unrepairable: uint64(stats.RotLeft.Load()), Compared: uint64(stats.Compared.Load()),
+	s.Rot = manage.Rot{Repaired: uint64(stats.RotRepaired.Load() + mended), Unrepairable: uint64(stats.RotLeft.Load()), Compared: uint64(stats.Compared.Load()),
 		Differ: uint64(stats.Differ.Load()), Damaged: uint64(node.Engine().Damaged())}
 	s.Shortages, s.Shards = shortagesOf(node.Node), shardsOf(node.Node)
 	s.Stalls = node.Engine().Board().Stalls()
 	if slices.ContainsFunc(node.Stores(), func(s *objstore.Store) bool { return s.InDoubt() || s.Damaged() }) {
 		s.Doubts = node.Engine().Doubts()
 	}
-	if len(s.Doubts) > 0 || slices.ContainsFunc(s.Disks, func(d admin.Disk) bool { return d.Fault != "" }) {
+	if len(s.Doubts) > 0 || slices.ContainsFunc(s.Disks, func(d manage.Disk) bool { return d.Fault != "" }) {
 		s.Lacks = node.Engine().Lacks()
 	}
 	s.Listing = slices.ContainsFunc(node.Stores(), func(s *objstore.Store) bool { return !s.Listed() && s.Err() == nil })
@@ -105,7 +106,7 @@ func (l *localNode) Self() admin.Self {
 	s.Level, s.Clients, s.Heard = levelsOf(node)
 	s.Metadata = metadataOf(node.Metadata())
 	if r := node.NoRoom(); r != nil {
-		s.NoRoom = &admin.NoRoom{Path: r.Dir, For: "record", Seconds: int(math.Ceil(r.Waiting.Seconds()))}
+		s.NoRoom = &manage.NoRoom{Path: r.Dir, For: "record", Seconds: int(math.Ceil(r.Waiting.Seconds()))}
 		if r.Log {
 			s.NoRoom.For = "log"
 		}
@@ -133,16 +134,16 @@ func (l *localNode) Self() admin.Self {
 }
 
 // levelsOf is what a node knows of the levels that other programs can do.
-func levelsOf(n *Node) (own int, clients []admin.ClientLevel, heard []admin.NodeLevel) {
+func levelsOf(n *Node) (own int, clients []manage.ClientLevel, heard []manage.NodeLevel) {
 	for _, c := range n.Clients() {
-		clients = append(clients, admin.ClientLevel{Addr: c.Addr, Level: c.Level, ID: c.ID})
+		clients = append(clients, manage.ClientLevel{Addr: c.Addr, Level: c.Level, ID: c.ID})
 	}
 	for _, x := range n.Map().Nodes {
 		if x.Up || x.Removed {
 			continue
 		}
 		if level := n.LevelOf(state.Member{Node: x.ID, Inc: x.Inc}); level > 0 {
-			heard = append(heard, admin.NodeLevel{Node: x.ID, Incarnation: x.Inc, Level: level})
+			heard = append(heard, manage.NodeLevel{Node: x.ID, Incarnation: x.Inc, Level: level})
 		}
 	}
 	return state.NewestLevel, clients, heard
@@ -150,21 +151,21 @@ func levelsOf(n *Node) (own int, clients []admin.ClientLevel, heard []admin.Node
 
 func (l *localNode) ResyncBytes() uint64 { return uint64(l.n.Engine().Stats.ResyncBytes.Load()) }
 
-func (l *localNode) Check(ctx context.Context, only []uint32, event func(admin.CheckEvent)) error {
+func (l *localNode) Check(ctx context.Context, only []uint32, event func(manage.CheckEvent)) error {
 	return l.n.Engine().Repair(ctx, only, l.tellCheck(event))
 }
 
-func (l *localNode) checkFamily(ctx context.Context, root uint32, only []uint32, event func(admin.CheckEvent)) error {
+func (l *localNode) checkFamily(ctx context.Context, root uint32, only []uint32, event func(manage.CheckEvent)) error {
 	return l.n.Engine().RepairFamily(ctx, objstore.Vid(root), only, l.tellCheck(event))
 }
 
-func (l *localNode) compact(ctx context.Context, root uint32, groups []uint32, event func(admin.CheckEvent)) error {
+func (l *localNode) compact(ctx context.Context, root uint32, groups []uint32, event func(manage.CheckEvent)) error {
 	return l.n.Erasure().Compact(ctx, objstore.Vid(root), groups, l.tellCheck(event))
 }
 
-func (l *localNode) tellCheck(event func(admin.CheckEvent)) func(replica.CheckProgress) {
+func (l *localNode) tellCheck(event func(manage.CheckEvent)) func(replica.CheckProgress) {
 	return func(p replica.CheckProgress) {
-		e := admin.CheckEvent{Groups: p.GroupsDone, Total: p.Groups, Objects: uint64(p.Objects), Repaired: uint64(p.Repaired), Left: uint64(p.Left),
+		e := manage.CheckEvent{Groups: p.GroupsDone, Total: p.Groups, Objects: uint64(p.Objects), Repaired: uint64(p.Repaired), Left: uint64(p.Left),
 			ShardsRepaired: uint64(p.ShardsRepaired), ShardsLeft: uint64(p.ShardsLeft)}
 		for _, f := range p.Findings {
 			e.Finding = node.WithNames(l.n.Map(), f)
@@ -176,8 +177,8 @@ func (l *localNode) tellCheck(event func(admin.CheckEvent)) func(replica.CheckPr
 }
 
 // waitOf gives a wait the names that people know.
-func waitOf(m *state.Map, w *wire.Wait) admin.Wait {
-	x := admin.Wait{For: string(w.For), Detail: w.Detail, Reads: w.Reads, Writes: w.Writes, Flushes: w.Flushes, Groups: w.Groups, Seconds: int(w.Longest.Seconds())}
+func waitOf(m *state.Map, w *wire.Wait) manage.Wait {
+	x := manage.Wait{For: string(w.For), Detail: w.Detail, Reads: w.Reads, Writes: w.Writes, Flushes: w.Flushes, Groups: w.Groups, Seconds: int(w.Longest.Seconds())}
 	if v := m.VDI(w.Vid); v != nil {
 		x.Disk = v.Name
 	}
@@ -196,8 +197,8 @@ func (l *localNode) resting() bool {
 }
 
 // diskOf describes one disk.
-func (l *localNode) diskOf(i node.DiskInfo) admin.Disk {
-	d := admin.Disk{ID: i.UUID, Path: i.Dir, State: "ok", Inodes: -1, Groups: i.Groups, Class: i.Class}
+func (l *localNode) diskOf(i node.DiskInfo) manage.Disk {
+	d := manage.Disk{ID: i.UUID, Path: i.Dir, State: "ok", Inodes: -1, Groups: i.Groups, Class: i.Class}
 	if i.Store != nil {
 		space, scrub := i.Store.Space(), i.Store.Scrub()
 		d.Size, d.Used, d.Avail, d.Inodes = uint64(space.Total), uint64(space.Used), uint64(space.Free), space.InodesFree
@@ -210,7 +211,7 @@ func (l *localNode) diskOf(i node.DiskInfo) admin.Disk {
 		if i.Sharing > 1 {
 			d.Sharing = i.Sharing
 		}
-		d.Scrub = admin.Scrub{PerSec: scrub.Rate, Started: scrub.Started, Rounds: scrub.Rounds, LastRound: int(scrub.LastRound.Seconds()), LastEnd: scrub.LastEnd,
+		d.Scrub = manage.Scrub{PerSec: scrub.Rate, Started: scrub.Started, Rounds: scrub.Rounds, LastRound: int(scrub.LastRound.Seconds()), LastEnd: scrub.LastEnd,
 			Blocks: scrub.Blocks, Bad: scrub.Bad}
 	}
 	if age := time.Since(i.Returned); !i.Returned.IsZero() && age >= 0 {

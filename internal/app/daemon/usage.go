@@ -3,15 +3,14 @@ package daemon
 import (
 	"cmp"
 
-	"github.com/sheepdog-go/sheepdog/cluster/admin"
 	"github.com/sheepdog-go/sheepdog/cluster/manage"
 	"github.com/sheepdog-go/sheepdog/cluster/state"
 	"github.com/sheepdog-go/sheepdog/objstore"
 )
 
 // Usage sums what VDIs hold in the groups that this node is primary of.
-func (l *localNode) Usage() admin.Usage {
-	u := admin.Usage{}
+func (l *localNode) Usage() manage.Usage {
+	u := manage.Usage{}
 	l.eachLayer(l.Map(), func(_ state.GroupID, _, owner objstore.Vid, used objstore.Usage) {
 		u[owner] += uint64(used.Present) * objstore.BlockSize
 	})

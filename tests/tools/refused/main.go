@@ -24,7 +24,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/sheepdog-go/sheepdog/cluster/admin"
+	"github.com/sheepdog-go/sheepdog/cluster/manage"
 	"github.com/sheepdog-go/sheepdog/cluster/state"
 	"github.com/sheepdog-go/sheepdog/cluster/wire"
 )
@@ -70,7 +70,7 @@ func main() {
 	if err := json.Unmarshal(description, n); err != nil || len(n.Paths) < 30 {
 		log.Fatalf("no routes in %.200s: %v", description, err)
 	}
-	n.disk = must(admin.NewClientOn(all[0].net, n.addr).Map(context.Background())).VDIs[0]
+	n.disk = must(manage.NewClientOn(all[0].net, n.addr).Map(context.Background())).VDIs[0]
 	for _, c := range all {
 		n.refused = 0
 		n.routes(c)

@@ -10,8 +10,8 @@ import (
 	"os"
 	"time"
 
-	"github.com/sheepdog-go/sheepdog/cluster/admin"
 	"github.com/sheepdog-go/sheepdog/cluster/client"
+	"github.com/sheepdog-go/sheepdog/cluster/manage"
 	"github.com/sheepdog-go/sheepdog/cluster/state"
 	"github.com/sheepdog-go/sheepdog/cluster/trust"
 )
@@ -45,6 +45,6 @@ func run(ctx context.Context, nodes []string) error {
 }
 
 func whole(m *state.Map) bool {
-	h := admin.HealthOf(m)
+	h := manage.HealthOf(m)
 	return h.Lost+h.Waiting+h.Stalled+h.Degraded == 0
 }
