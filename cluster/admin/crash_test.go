@@ -27,7 +27,7 @@ func TestFailure13NothingSurvivesAPanic(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		s := &http.Server{Handler: NewServer(broken{}, slog.New(slog.DiscardHandler)).http.Handler}
+		s := &http.Server{Handler: New(broken{}, Config{Logger: slog.New(slog.DiscardHandler)}).http.Handler}
 		go s.Serve(l)
 		resp, err := http.Get("http://" + l.Addr().String() + "/v1/map")
 		t.Fatalf("it went on: %v, %v", resp, err)

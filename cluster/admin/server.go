@@ -123,17 +123,6 @@ type Config struct {
 	Connections *connlimit.Table // has the connections that Serve accepts; none, and no limits apply
 }
 
-// NewServer returns the API of node; Serve it. What also collects is part of /metrics: Latencies,
-// CertificateExpiry.
-func NewServer(node LocalNode, log *slog.Logger, also ...Metrics) *Server {
-	return New(node, Config{Logger: log, Metrics: also})
-}
-
-// NewServerOn is NewServer for a node that reaches the others by n.
-func NewServerOn(n manage.Network, node LocalNode, log *slog.Logger, also ...Metrics) *Server {
-	return New(node, Config{Network: n, Logger: log, Metrics: also})
-}
-
 // New returns the API of node; Serve it.
 func New(node LocalNode, cfg Config) *Server {
 	log := cmp.Or(cfg.Logger, slog.Default())

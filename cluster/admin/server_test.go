@@ -38,7 +38,7 @@ func start(t *testing.T, n int) (*admintest.Cluster, []*manage.Client) {
 	for i, l := range listeners {
 		read := admin.NewLatency("read")
 		read.Observe(4096, 100*time.Microsecond, false)
-		s := admin.NewServer(c.Node(i), slog.New(slog.DiscardHandler), admin.Latencies{read}, admin.CertificateExpiry(func() time.Time { return time.Unix(4102444800, 0) }))
+		s := admin.New(c.Node(i), admin.Config{Logger: slog.New(slog.DiscardHandler), Metrics: []admin.Metrics{admin.Latencies{read}, admin.CertificateExpiry(func() time.Time { return time.Unix(4102444800, 0) })}})
 		done := make(chan error, 1)
 		go func() { done <- s.Serve(l) }()
 		client := manage.NewClient(addrs[i])

@@ -137,7 +137,7 @@ func serveFake(e *testscript.Env, listeners []net.Listener) *admintest.Cluster {
 	}
 	c := admintest.New(addrs...)
 	for i, l := range listeners {
-		s := admin.NewServer(c.Node(i), slog.New(slog.DiscardHandler))
+		s := admin.New(c.Node(i), admin.Config{Logger: slog.New(slog.DiscardHandler)})
 		go s.Serve(l)
 		e.Defer(func() {
 			s.Shutdown(context.Background())

@@ -30,7 +30,7 @@ func TestVDISet(t *testing.T) {
 	}
 	defer l.Close()
 	c := admintest.New(l.Addr().String())
-	node := admin.NewServer(c.Node(0), slog.New(slog.DiscardHandler))
+	node := admin.New(c.Node(0), admin.Config{Logger: slog.New(slog.DiscardHandler)})
 	defer node.Shutdown(t.Context())
 	go node.Serve(l)
 

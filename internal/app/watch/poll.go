@@ -12,7 +12,6 @@ import (
 
 	"github.com/sheepdog-go/sheepdog/cluster/health"
 	"github.com/sheepdog-go/sheepdog/cluster/manage"
-	"github.com/sheepdog-go/sheepdog/internal/units"
 )
 
 // NoNodeAnswers is the code of the one finding that the watcher makes itself.
@@ -93,7 +92,7 @@ func (a answer) rank() int {
 	switch {
 	case a.client == nil || a.err != nil:
 		return 0
-	case a.status.Survives == nil && slices.Contains(apart, conditionOf(a.status)):
+	case a.status.Survives == nil && slices.Contains(apart, a.status.Is):
 		return 1
 	}
 	return 2
@@ -110,7 +109,7 @@ func (p *Poller) Poll(ctx context.Context, known Members) Observation {
 	}
 	if p.usual = best.client; best.err == nil {
 		p.silent = time.Time{}
-		return best.observation(ctx)
+		return best.observation()
 	}
 	p.Close()
 	p.silent = cmp.Or(p.silent, time.Now())
@@ -163,56 +162,13 @@ func (p *Poller) Close() {
 	}
 }
 
-func (a answer) observation(ctx context.Context) Observation {
+func (a answer) observation() Observation {
 	st := a.status
 	o := Observation{Node: a.client.Addr(), Serves: a.rank() == 2, Status: st.Text, Findings: st.Findings, Members: Members{Cluster: st.Cluster}}
-	if len(o.Findings) == 0 {
-		o.Findings = a.olderFindings(ctx)
-	}
 	if o.Serves && len(st.Epochs) > 0 {
 		for _, n := range st.Epochs[0].Nodes { // HOST:PORT:VNODES
 			o.Members.Addrs = append(o.Members.Addrs, n[:max(0, strings.LastIndex(n, ":"))])
 		}
 	}
 	return o
-}
-
-// conditionOf allows for the first release, which has only the state.
-func conditionOf(st manage.Status) manage.Condition {
-	return cmp.Or(st.Is, manage.Condition(strings.ReplaceAll(st.State, " ", "-")))
-}
-
-var driveCodes = map[string]health.Code{"full": health.DriveFull, "near full": health.DriveNearFull, "missing": health.DriveMissing, "failed": health.DriveFailed}
-
-// olderFindings makes findings from the status of a release that has none. Such a node does not
-// say when they began.
-func (a answer) olderFindings(ctx context.Context) (list []health.Finding) {
-	if is := conditionOf(a.status); is != manage.Running {
-		f := health.Finding{Key: health.Key{Code: health.Code("status-" + is)}, Severity: health.Warning, Since: time.Now(), Text: a.status.Text}
-		if a.status.State == "waiting" {
-			f.Severity = health.Critical
-		} else if is == manage.Moving || is == manage.Unformatted {
-			f.Severity = health.Info
-		}
-		if a.status.Next != "" {
-			f.Remedies = health.Advice(a.status.Next)
-		}
-		list = append(list, f)
-	}
-	if len(a.status.Disks) == 0 {
-		return list
-	}
-	ctx, cancel := context.WithTimeout(ctx, statusTimeout)
-	defer cancel()
-	nodes, _ := a.client.Nodes(ctx) // without them the findings lack their subjects
-	for _, d := range a.status.Disks {
-		code := driveCodes[d.State]
-		f := health.Finding{Key: health.Key{Code: code}, Severity: code.Kind().Severity, Since: time.Now(),
-			Text: fmt.Sprintf("drive %s of %s: %s (%s)", d.Path, d.Node, d.State, cmp.Or(d.Fault, units.Human(d.Avail)+" left"))}
-		if i := slices.IndexFunc(nodes, func(n manage.Node) bool { return n.Addr() == d.Node }); i >= 0 {
-			f.Subject = health.OfDrive(nodes[i].ID, d.Path)
-		}
-		list = append(list, f)
-	}
-	return list
 }
