@@ -86,7 +86,7 @@ type laterDevice struct {
 }
 
 func newLaterDevice() Device {
-	d := &laterDevice{disk: NewMemDisk(benchSize), work: make(chan []*Request, 64), spare: make(chan []*Request, 64)}
+	d := &laterDevice{disk: newMemDisk(benchSize), work: make(chan []*Request, 64), spare: make(chan []*Request, 64)}
 	go func() {
 		for batch := range d.work {
 			conn := batch[0].Conn()

@@ -7,5 +7,5 @@ import "github.com/sheepdog-go/sheepdog/internal/block"
 // before it calls Done.
 type Buffer = block.Buffer
 
-// NewBuffer returns a buffer of at least n bytes with one reference. Its content is arbitrary.
-func NewBuffer(n int) *Buffer { return block.NewBuffer(n) }
+// newBuffer returns a buffer of at least n bytes with one reference. Its content is arbitrary.
+func newBuffer(n int) *Buffer { return block.NewBuffer(n) }

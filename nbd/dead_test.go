@@ -44,7 +44,7 @@ func (b *twoDisks) Open(ctx context.Context, name string) (Device, ExportInfo, e
 // client of another disk, which is well, wants to write 128 KiB.
 func TestDeadConnectionsLeaveTheBudget(t *testing.T) {
 	const size = 128 << 10
-	b := &twoDisks{ok: NewMemDisk(64 << 20)}
+	b := &twoDisks{ok: newMemDisk(64 << 20)}
 	// an eighth of the defaults
 	r := newRig(t, b, func(c *Config) { c.MaxPayload, c.MaxBytes, c.MaxConnBytes = 32<<20, 128<<20, 8<<20 })
 	data := make([]byte, size)

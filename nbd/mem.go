@@ -29,7 +29,7 @@ func NewMemBackend() *MemBackend { return &MemBackend{exports: make(map[string]*
 func (b *MemBackend) Add(info ExportInfo) *MemDisk {
 	info.CanTrim, info.CanZero, info.CanFastZero, info.CanCache = true, true, true, true
 	info.BlockStatus, info.MultiConn = true, true
-	d := NewMemDisk(info.Size)
+	d := newMemDisk(info.Size)
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	b.exports[info.Name] = &memExport{info, d}
@@ -108,8 +108,8 @@ type memPage struct {
 	data []byte
 }
 
-// NewMemDisk returns a disk full of zeros.
-func NewMemDisk(size uint64) *MemDisk {
+// newMemDisk returns a disk full of zeros.
+func newMemDisk(size uint64) *MemDisk {
 	return &MemDisk{size: size, dirs: make([]atomic.Pointer[memDir], (size+memDirSize-1)/memDirSize)}
 }
 

@@ -169,7 +169,7 @@ func getRequest(c *Conn) *Request {
 
 // takeBuffer takes the memory for a payload.
 func (r *Request) takeBuffer() {
-	r.buf = NewBuffer(int(r.Length))
+	r.buf = newBuffer(int(r.Length))
 	r.Data = r.buf.Bytes()[:r.Length:r.Length]
 }
 

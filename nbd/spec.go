@@ -137,5 +137,5 @@ const StateDirty uint64 = 1 << 0
 // BaseAllocation is the one metadata context that every export has.
 const BaseAllocation = "base:allocation"
 
-// DefaultPort is the port that IANA gave to NBD.
-const DefaultPort = 10809
+// defaultPort is the port that IANA gave to NBD.
+const defaultPort = 10809

@@ -43,7 +43,7 @@ func (d *cutDisk) Push() {
 // answers what the first connection had under way.
 func TestStaleWriteAfterAWaitForBudget(t *testing.T) {
 	const size = 4096
-	mem := NewMemDisk(1 << 20)
+	mem := newMemDisk(1 << 20)
 	var first atomic.Bool
 	var held []*Request
 	var mu sync.Mutex
@@ -100,7 +100,7 @@ func TestStaleWriteAfterAWaitForBudget(t *testing.T) {
 // small writes came meanwhile.
 func TestStaleWriteAfterASlowPush(t *testing.T) {
 	const size = 4096
-	mem := NewMemDisk(1 << 20)
+	mem := newMemDisk(1 << 20)
 	var first atomic.Bool
 	inside, goOn := make(chan struct{}, 8), make(chan struct{})
 	b := &fakeBackend{info: allCan(1 << 20)}
@@ -165,7 +165,7 @@ func TestSoftDisconnectAfterALateReader(t *testing.T) {
 	const size = 4096
 	for _, network := range []string{"tcp"} {
 		t.Run(network, func(t *testing.T) {
-			mem := NewMemDisk(1 << 20)
+			mem := newMemDisk(1 << 20)
 			inside, goOn := make(chan struct{}, 8), make(chan struct{})
 			b := &fakeBackend{info: allCan(1 << 20)}
 			b.device = func() Device {
@@ -200,7 +200,7 @@ func TestSoftDisconnectAfterALateReader(t *testing.T) {
 func TestStaleWriteBehindAFullWindow(t *testing.T) {
 	const size = 4096
 	for _, n := range []int{100, 400, 700, 850, 1000} {
-		mem := NewMemDisk(16 << 20)
+		mem := newMemDisk(16 << 20)
 		var first atomic.Bool
 		inside, goOn := make(chan struct{}, 1), make(chan struct{})
 		count, pushes := 0, 0
@@ -256,7 +256,7 @@ func TestStaleWriteBehindAFullWindow(t *testing.T) {
 // on its way when the reader goes on: the client's kernel sends it when the network lets it.
 func TestStaleWriteBeforeALateEnd(t *testing.T) {
 	const size = 4096
-	mem := NewMemDisk(1 << 20)
+	mem := newMemDisk(1 << 20)
 	var first atomic.Bool
 	inside, goOn := make(chan struct{}, 8), make(chan struct{})
 	b := &fakeBackend{info: allCan(1 << 20)}

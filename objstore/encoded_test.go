@@ -290,7 +290,7 @@ func TestMalformedStripeEntries(t *testing.T) {
 	r.write(5, 0, fill(1, 2))
 	record, blocks := r.entries(0, 5, 0, fill(1, 2))
 	head := blocks.AppendHead(nil)
-	if got, n, err := ParseHead(head); err != nil || n != blocks.HeadSize() || !reflect.DeepEqual(got, blocks) {
+	if got, n, err := ParseHead(head); err != nil || n != blocks.headSize() || !reflect.DeepEqual(got, blocks) {
 		t.Errorf("%+v parses as %+v, %v", blocks, got, err)
 	}
 	for _, x := range []struct {

@@ -82,12 +82,12 @@ const (
 	entryFormat   = 1
 	entryHeadSize = 64
 
-	// EntryHeadMax bounds what AppendHead appends.
-	EntryHeadMax = entryHeadSize + 4*BlocksPerObject
+	// entryHeadMax bounds what AppendHead appends.
+	entryHeadMax = entryHeadSize + 4*BlocksPerObject
 )
 
-// HeadSize is how much AppendHead appends.
-func (e *Entry) HeadSize() int {
+// headSize is how much AppendHead appends.
+func (e *Entry) headSize() int {
 	if e.Kind.hasCRCs() {
 		return entryHeadSize + 4*len(e.CRCs)
 	}

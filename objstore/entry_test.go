@@ -22,8 +22,8 @@ func sampleEntries() []Entry {
 func TestEntryHeadRoundTrip(t *testing.T) {
 	for _, e := range sampleEntries() {
 		b := e.AppendHead([]byte("x"))[1:]
-		if len(b) != e.HeadSize() {
-			t.Fatalf("%v: head of %d bytes, HeadSize %d", e.Kind, len(b), e.HeadSize())
+		if len(b) != e.headSize() {
+			t.Fatalf("%v: head of %d bytes, HeadSize %d", e.Kind, len(b), e.headSize())
 		}
 		got, n, err := ParseHead(append(b, 1, 2, 3))
 		if err != nil || n != len(b) {

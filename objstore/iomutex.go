@@ -9,8 +9,8 @@ func newIOMutex() ioMutex { return make(ioMutex, 1) }
 func (m ioMutex) Lock()   { m <- struct{}{} }
 func (m ioMutex) Unlock() { <-m }
 
-// TryLock takes the mutex if it is free.
-func (m ioMutex) TryLock() bool {
+// tryLock takes the mutex if it is free.
+func (m ioMutex) tryLock() bool {
 	select {
 	case m <- struct{}{}:
 		return true

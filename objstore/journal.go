@@ -177,7 +177,7 @@ func (p place) cell(i int) uint32 { return cellJournal | (p.data + uint32(i)*(Bl
 
 // appendEntry stages an entry's record, for a small write with its data.
 func (j *journal) appendEntry(group GroupID, e *Entry) (place, error) {
-	n := frameLen(e.HeadSize()) + e.DataLen()
+	n := frameLen(e.headSize()) + e.DataLen()
 	j.mu.Lock()
 	defer j.mu.Unlock()
 	if err := j.room(int64(n)); err != nil {

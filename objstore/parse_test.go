@@ -80,7 +80,7 @@ func FuzzParseRecord(f *testing.F) {
 
 func FuzzParseLarge(f *testing.F) {
 	e := sampleEntries()[1]
-	f.Add(appendLarge(&e, 77, []slotRun{{dataSlot(0, 5), 1}, {dataSlot(1, 9), 1}})[e.HeadSize():])
+	f.Add(appendLarge(&e, 77, []slotRun{{dataSlot(0, 5), 1}, {dataSlot(1, 9), 1}})[e.headSize():])
 	f.Fuzz(func(t *testing.T, tail []byte) {
 		b := append(e.AppendHead(nil), tail...)
 		if got, birth, runs, ok := parseLarge(b); ok && !bytes.Equal(appendLarge(&got, birth, runs), b) {

@@ -308,7 +308,7 @@ func (s *Store) writeRuns(f *objFile, runs []slotRun, data []byte) error {
 //	runs   u32       how many follow
 //	{ slot u32, n u32 } × runs
 func appendLarge(e *Entry, birth uint64, runs []slotRun) []byte {
-	b := make([]byte, 0, e.HeadSize()+12+8*len(runs))
+	b := make([]byte, 0, e.headSize()+12+8*len(runs))
 	b = e.AppendHead(b)
 	b = binary.LittleEndian.AppendUint64(b, birth)
 	b = binary.LittleEndian.AppendUint32(b, uint32(len(runs)))

@@ -67,7 +67,7 @@ func (q *writeQueue) reserve(f *queuedFile, off int64, bytes int) []int {
 	if q.starting.Do(q.start); q.kernel == nil || q.s.sync.slow() {
 		return nil
 	}
-	if q.collecting.TryLock() {
+	if q.collecting.tryLock() {
 		q.collect(false)
 		q.collecting.Unlock()
 	}

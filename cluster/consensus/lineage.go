@@ -58,8 +58,8 @@ func (c *Consensus) Committed() state.History {
 	return h
 }
 
-// Logged is the history of this node's whole log, including entries that may not be committed.
-func (c *Consensus) Logged() state.History {
+// logged is the history of this node's whole log, including entries that may not be committed.
+func (c *Consensus) logged() state.History {
 	all, _ := c.loggedUpTo(math.MaxUint64)
 	return all
 }
@@ -97,7 +97,7 @@ func newLineageNumber() uint64 {
 
 // credentials describes this node with its newest marks.
 func (c *Consensus) credentials(marks int) []byte {
-	committed, all := c.Committed().Index, c.Logged()
+	committed, all := c.Committed().Index, c.logged()
 	return credentials{level: state.NewestLevel, committed: min(committed, all.Index), history: all.Tail(marks),
 		partial: len(all.Marks) > marks}.encode()
 }

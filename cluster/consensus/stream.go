@@ -27,9 +27,9 @@ const (
 	helloDeadline = 5 * time.Second
 )
 
-// ErrRefused is a raft peer's answer when it belongs to another cluster, is another node, or has a
+// errRefused is a raft peer's answer when it belongs to another cluster, is another node, or has a
 // disk that hangs.
-var ErrRefused = errors.New("raft connection refused: another node or another cluster answers there")
+var errRefused = errors.New("raft connection refused: another node or another cluster answers there")
 
 // serverAddress is what raft calls a node's address: "uuid@host:port", so that a connection can say
 // whom it wants.
@@ -258,7 +258,7 @@ func (s *stream) Dial(a raft.ServerAddress, timeout time.Duration) (net.Conn, er
 		_, err = io.ReadFull(c, ans[:])
 	}
 	if err == nil && ans[0] != helloOK {
-		err = ErrRefused
+		err = errRefused
 	}
 	if err != nil {
 		t.Close()

@@ -36,7 +36,7 @@ func daemon() {
 	if err == nil {
 		err = g.Tell(state.Member{Node: 3, Inc: 77}, []string{os.Getenv("GUARD_TEST_ADDR")}, nil, nil)
 	}
-	fmt.Println(g.Pid(), err)
+	fmt.Println(g.pid(), err)
 	bufio.NewReader(os.Stdin).ReadString('\n')
 	g.Stop()
 	fmt.Println("stopped")
@@ -184,7 +184,7 @@ func TestStoppedGuardianHangsNobody(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if err := syscall.Kill(g.Pid(), syscall.SIGSTOP); err != nil {
+	if err := syscall.Kill(g.pid(), syscall.SIGSTOP); err != nil {
 		t.Fatal(err)
 	}
 	full := make(chan error, 1)
@@ -200,7 +200,7 @@ func TestStoppedGuardianHangsNobody(t *testing.T) {
 	select {
 	case <-done:
 	case <-late:
-		syscall.Kill(g.Pid(), syscall.SIGKILL)
+		syscall.Kill(g.pid(), syscall.SIGKILL)
 		t.Fatal("the stop hangs")
 	}
 	select {
@@ -211,7 +211,7 @@ func TestStoppedGuardianHangsNobody(t *testing.T) {
 	case <-late:
 		t.Fatal("the telling hangs")
 	}
-	if !gone(g.Pid()) {
+	if !gone(g.pid()) {
 		t.Error("the guardian stays")
 	}
 }

@@ -79,7 +79,7 @@ func (v *View) counted() *View {
 
 func (v *View) sortFindings() {
 	slices.SortStableFunc(v.Findings, func(a, b Finding) int {
-		return cmp.Or(cmp.Compare(b.Severity.Rank(), a.Severity.Rank()), cmp.Compare(order[a.Code], order[b.Code]),
+		return cmp.Or(cmp.Compare(b.Severity.rank(), a.Severity.rank()), cmp.Compare(order[a.Code], order[b.Code]),
 			cmp.Compare(a.Subject.Node, b.Subject.Node), cmp.Compare(a.Subject.Name, b.Subject.Name))
 	})
 }

@@ -14,9 +14,9 @@ import (
 // as long, so that a target that is no longer used does not stay one.
 const BackupAgeMax = 26 * time.Hour
 
-// IsBackupLate reports whether a VDI had backups, but has no recent one. A backup that a wrong
+// isBackupLate reports whether a VDI had backups, but has no recent one. A backup that a wrong
 // clock dated far in the future is not recent: it would hide that the runs have stopped.
-func IsBackupLate(v *state.VDI, now time.Time) bool {
+func isBackupLate(v *state.VDI, now time.Time) bool {
 	return v.ExpectsBackup() && !v.LastBackup.IsZero() && now.Sub(v.LastBackup).Abs() > BackupAgeMax
 }
 
@@ -31,7 +31,7 @@ func backupFindings(m *state.Map, now time.Time) (list []Finding) {
 	}
 	var late []string
 	for _, v := range m.VDIs {
-		if IsBackupLate(v, now) {
+		if isBackupLate(v, now) {
 			late = append(late, v.Name)
 		}
 	}

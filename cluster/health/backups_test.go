@@ -21,7 +21,7 @@ func TestBackupNotes(t *testing.T) {
 			t.Errorf("after %v: %+v", age, got)
 		}
 	}
-	if !IsBackupLate(m.VDIs[0], then.AddDate(-1, 0, 0)) || IsBackupLate(m.VDIs[0], then.Add(-time.Hour)) {
+	if !isBackupLate(m.VDIs[0], then.AddDate(-1, 0, 0)) || isBackupLate(m.VDIs[0], then.Add(-time.Hour)) {
 		t.Error("only a backup that is dated far in the future is late")
 	}
 }

@@ -15,8 +15,8 @@ const (
 	Critical Severity = "critical" // guests wait or fail, or data is lost
 )
 
-// Rank orders severities: the most urgent has the highest.
-func (s Severity) Rank() int {
+// rank orders severities: the most urgent has the highest.
+func (s Severity) rank() int {
 	switch s {
 	case Critical:
 		return 2

@@ -72,8 +72,8 @@ func (f *Facts) reportedShortages() (list []Shortage) {
 	return list
 }
 
-// ShortagesOf lists the copies that wait for space. The largest shortage comes first.
-func ShortagesOf(f Facts) []Shortage {
+// shortagesOf lists the copies that wait for space. The largest shortage comes first.
+func shortagesOf(f Facts) []Shortage {
 	list := f.reportedShortages()
 	for _, s := range f.foreseen {
 		list = addShortage(list, s)

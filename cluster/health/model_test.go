@@ -227,7 +227,7 @@ func TestH4NodeWithAFullLogIsNotWaitedFor(t *testing.T) {
 	c.kill(2)
 	c.Reports[2] = &Report{NoRoom: &NoRoom{Path: "/a"}}
 	c.Peers = []Peer{{ID: 2, Report: c.Reports[2]}}
-	if r, _ := Assess(c.Facts).BestRemedy(Key{Code: CopiesMissing}); r.Text != "free space in /a of n2:7000" {
+	if r, _ := Assess(c.Facts).bestRemedy(Key{Code: CopiesMissing}); r.Text != "free space in /a of n2:7000" {
 		t.Errorf("the remedy is %q", r.Text)
 	}
 }
@@ -276,7 +276,7 @@ func BenchmarkAssess(b *testing.B) {
 	})
 	b.Run("next-step", func(b *testing.B) {
 		for b.Loop() {
-			Assess(c.Facts).BestRemedy(Key{Code: CopiesMissing})
+			Assess(c.Facts).bestRemedy(Key{Code: CopiesMissing})
 		}
 	})
 	b.Run("with-remedies", func(b *testing.B) {

@@ -56,8 +56,8 @@ func (p *planner) raiseMinCopies() {
 // Remedies returns the ways to end a finding (H4). Those without a loss come first.
 func (v *View) Remedies(k Key) []Remedy { return v.remedies(k, false) }
 
-// BestRemedy returns the first of Remedies, and tries no others.
-func (v *View) BestRemedy(k Key) (r Remedy, found bool) {
+// bestRemedy returns the first of Remedies, and tries no others.
+func (v *View) bestRemedy(k Key) (r Remedy, found bool) {
 	if list := v.remedies(k, true); len(list) > 0 {
 		return list[0], true
 	}

@@ -57,7 +57,7 @@ func (v *View) writtenTo(id state.NodeID, d *Drive) (list []state.GroupID) {
 }
 
 func (v *View) findSpace() {
-	if v.Shortages = ShortagesOf(v.Facts); len(v.Shortages) > 0 {
+	if v.Shortages = shortagesOf(v.Facts); len(v.Shortages) > 0 {
 		v.add(Key{Code: NoSpaceToCopy}, SpaceMissing(v.Shortages)+v.fillLimit())
 	}
 	v.Space = SpaceOf(v.Facts)

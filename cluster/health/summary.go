@@ -191,7 +191,7 @@ func (v *View) StatusLine(progress string) Summary {
 // nextStep chooses among a finding's remedies. While it is enough to wait, or to start nodes that
 // are down, it names nothing else: the other remedies give something up.
 func (v *View) nextStep(f *Finding) []Remedy {
-	best, found := v.BestRemedy(f.Key)
+	best, found := v.bestRemedy(f.Key)
 	waits := !slices.ContainsFunc(best.Steps, func(op Op) bool { return op.Kind != Wait })
 	starts := !slices.ContainsFunc(best.Steps, func(op Op) bool {
 		return op.Subject.Kind != KindNode || op.Kind == Start && v.Map.MissedRescue(op.Subject.Node)

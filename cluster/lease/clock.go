@@ -9,8 +9,8 @@ import (
 const (
 	// Length is how long a lease runs from when the node asked.
 	Length = 2 * time.Second
-	// Margin is what clocks may differ in rate over one Length, and then some.
-	Margin = 100 * time.Millisecond
+	// margin is what clocks may differ in rate over one Length, and then some.
+	margin = 100 * time.Millisecond
 	// Period is how often a node asks. The answer to one asking usually grants the one before,
 	// sometimes the one before that: while the leader lives a lease is never older than three
 	// Periods. So 1.6 s are left for electing another.

@@ -93,7 +93,7 @@ func (k *Keeper) Begin(raft Raft, term uint64, m *state.Map) {
 	defer k.mu.Unlock()
 	now := k.clock()
 	k.raft, k.lead, k.m, k.touched = raft, term, m, now
-	k.grace = now + Length + Margin
+	k.grace = now + Length + margin
 	k.nodes, k.echoes = map[state.NodeID]*held{}, map[string]echo{}
 	for _, n := range m.Nodes {
 		if n.Up {
@@ -147,7 +147,7 @@ func (k *Keeper) follow(m *state.Map) {
 		if h == nil && n.Up {
 			// It gets its first lease with its next asking. If it never asks again it is found
 			// lapsed like any other.
-			k.nodes[n.ID] = &held{member: state.Member{Node: n.ID, Inc: n.Inc}, until: now + Length + Margin, known: true, heard: now, index: m.Index}
+			k.nodes[n.ID] = &held{member: state.Member{Node: n.ID, Inc: n.Inc}, until: now + Length + margin, known: true, heard: now, index: m.Index}
 		}
 	}
 	k.awaited(now)
@@ -160,7 +160,7 @@ func (k *Keeper) follow(m *state.Map) {
 func (k *Keeper) touch(now time.Duration) {
 	switch {
 	case now-k.touched > pauseMax:
-		k.grace = now + Length + Margin
+		k.grace = now + Length + margin
 		k.assume(now)
 		for _, h := range k.nodes {
 			h.asks = nil
@@ -190,7 +190,7 @@ func (k *Keeper) excuse() {
 	}
 	for _, h := range k.nodes {
 		if !h.ending && h.known {
-			h.until = max(h.until, h.heard+patience+Margin)
+			h.until = max(h.until, h.heard+patience+margin)
 		}
 	}
 }
@@ -199,7 +199,7 @@ func (k *Keeper) excuse() {
 func (k *Keeper) assume(now time.Duration) {
 	for _, h := range k.nodes {
 		if !h.ending {
-			h.until, h.known = max(h.until, now+Length+Margin), false
+			h.until, h.known = max(h.until, now+Length+margin), false
 		}
 	}
 	for id, c := range k.coming {
@@ -307,7 +307,7 @@ func (k *Keeper) unheard(now time.Duration) time.Duration {
 	if k.lead == 0 || now < k.grace {
 		return 0
 	}
-	return now - max(k.confirmed(now), k.grace-Length-Margin)
+	return now - max(k.confirmed(now), k.grace-Length-margin)
 }
 
 // grant gives h a lease for its newest asking that is confirmed, and remembers how long that may
@@ -316,7 +316,7 @@ func (k *Keeper) grant(h *held, confirmed time.Duration) (asked int64) {
 	i := 0
 	for ; i < len(h.asks) && h.asks[i].arrived <= confirmed; i++ {
 		asked = h.asks[i].asked
-		h.until = max(h.until, h.asks[i].arrived+Length+Margin)
+		h.until = max(h.until, h.asks[i].arrived+Length+margin)
 	}
 	h.asks = h.asks[:copy(h.asks, h.asks[i:])]
 	return asked

@@ -127,7 +127,7 @@ func TestR12WordOfAnUnregisteredVoter(t *testing.T) {
 		t.Fatalf("granted %d, want 1: two of three have spoken", g.Granted)
 	}
 	// in longer steps it takes itself for paused
-	for end := r.now + Length + Margin; r.now < end; r.now += second / 2 {
+	for end := r.now + Length + margin; r.now < end; r.now += second / 2 {
 		w, _ = word(w.Stamp)
 	}
 	if l := r.k.Lapsed(); !slices.Contains(l, member(2)) {
@@ -176,7 +176,7 @@ func TestR12NoGrantOnceARegistrationReliesOnItsEnd(t *testing.T) {
 		t.Fatal("it has a lease")
 	}
 	for range 8 {
-		r.now += (Length + Margin) / 8
+		r.now += (Length + margin) / 8
 		r.k.Leased() // time passes, this process runs
 	}
 	r.now++
@@ -205,7 +205,7 @@ func TestR12NewLeaderTakesAllAsLeased(t *testing.T) {
 			t.Fatalf("%v lapsed within a lease of the barrier", l)
 		}
 	}
-	r.now += Margin
+	r.now += margin
 	if l := r.k.Lapsed(); !slices.Equal(l, []state.Member{member(0), member(2)}) {
 		t.Fatalf("lapsed after a lease and the margin: %v", l)
 	}
@@ -238,7 +238,7 @@ func TestDeafLeaderEndsNobody(t *testing.T) {
 			t.Fatalf("leased: %v", l)
 		}
 	}
-	r.now += Margin
+	r.now += margin
 	if l := r.k.Lapsed(); !slices.Equal(l, []state.Member{member(0), member(2)}) {
 		t.Errorf("lapsed: %v", l)
 	}
@@ -463,7 +463,7 @@ func TestR36StarvedLeaderWaitsLongerForARenewal(t *testing.T) {
 			g, _ := r.ask(0, r.now, 0)
 			r.ask(1, r.now, time.Duration(g.Stamp))
 		}
-		if waited := r.now - silent; waited <= want || waited > want+Margin+Period {
+		if waited := r.now - silent; waited <= want || waited > want+margin+Period {
 			t.Errorf("with 1/%d of a processor, the leader ends a silent node after %v", slowdown, waited)
 		}
 	}

@@ -54,7 +54,7 @@ func (m *Manager) SetDriveClass(ctx context.Context, r DriveClassRequest) (Done,
 	}
 	now, err := m.Cluster.Family(ctx, "")
 	if err == nil {
-		err = Supported(now, &cmd)
+		err = supported(now, &cmd)
 	}
 	if err == nil {
 		_, _, err = m.change(ctx, now, "", cmd)

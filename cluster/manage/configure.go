@@ -69,7 +69,7 @@ func (m *Manager) Configure(ctx context.Context, r ConfigureRequest) (Configured
 	cmd := state.Command{Set: &state.Set{Key: r.Key, Value: SettingValue(r.Key, r.Value)}}
 	now, err := m.Cluster.Family(ctx, "")
 	if err == nil {
-		err = Supported(now, &cmd)
+		err = supported(now, &cmd)
 	}
 	switch {
 	case err != nil:
@@ -174,7 +174,7 @@ func (m *Manager) SetDefaultCopies(ctx context.Context, r DefaultCopiesRequest) 
 	cmd := state.Command{DefaultCopies: &state.DefaultCopies{Copies: r.Copies, Class: r.Class, Code: code}}
 	now, err := m.Cluster.Family(ctx, "")
 	if err == nil {
-		err = cmp.Or(Supported(now, &cmd), now.Admit(&cmd))
+		err = cmp.Or(supported(now, &cmd), now.Admit(&cmd))
 	}
 	if err != nil {
 		return out, err

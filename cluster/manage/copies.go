@@ -62,7 +62,7 @@ func (m *Manager) ChangeCopies(ctx context.Context, r CopiesRequest) (CopiesChan
 func (m *Manager) changeCopies(ctx context.Context, now *state.Map, r CopiesRequest, code *state.Coding) (c CopiesChange, err error) {
 	cmd := state.Command{AlterCopy: &state.AlterCopy{Name: r.Name, Copies: r.Copies, Class: r.Class, Code: code}}
 	v, missing := Lookup(now, r.Name, "")
-	if err := cmp.Or(Supported(now, &cmd), now.Admit(&cmd), missing); err != nil {
+	if err := cmp.Or(supported(now, &cmd), now.Admit(&cmd), missing); err != nil {
 		return c, err
 	}
 	c.Previous = now.CopiesOf(v)

@@ -81,7 +81,7 @@ func (m *Manager) DeleteVDI(ctx context.Context, r DeleteRequest) (Deletion, err
 		}
 		return Deletion{}, err
 	}
-	if err := cmp.Or(v.CheckUnprotected(), now.CheckExports(&state.Command{DeleteVDI: cmd}), Supported(now, &state.Command{DeleteVDI: cmd})); err != nil {
+	if err := cmp.Or(v.CheckUnprotected(), now.CheckExports(&state.Command{DeleteVDI: cmd}), supported(now, &state.Command{DeleteVDI: cmd})); err != nil {
 		return Deletion{}, err
 	}
 	fate := fmt.Sprintf("This destroys %s and all data that belongs only to it.", what)

@@ -161,7 +161,7 @@ func (m *Manager) GrantHost(ctx context.Context, r GrantHostRequest) (Export, er
 		return Export{}, err
 	}
 	cmd := state.Command{GrantHost: &state.GrantHost{Name: r.Name, Snap: r.Snapshot, Host: r.Host, Also: r.Also, NoAuth: r.NoAuth, UUID: newUUID()}}
-	if err := Supported(now, &cmd); err != nil {
+	if err := supported(now, &cmd); err != nil {
 		return Export{}, err
 	}
 	if x := now.ExportOf(v); v.Encryption != nil && (x == nil || x.Host(r.Host) == nil) {

@@ -60,7 +60,7 @@ func (m *Manager) RenewHostSecrets(ctx context.Context, _ struct{}) (Done, error
 		return Done{}, err
 	}
 	cmd := state.Command{RenewHostSecret: &state.RenewHostSecret{}}
-	if err := Supported(now, &cmd); err != nil {
+	if err := supported(now, &cmd); err != nil {
 		return Done{}, err
 	}
 	if now.Trust != nil { // otherwise the cluster refuses

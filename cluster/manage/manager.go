@@ -166,7 +166,7 @@ func (m *Manager) Await(ctx context.Context, name string, index uint64, done fun
 // command against now, unless that is nil.
 func (m *Manager) change(ctx context.Context, now *state.Map, name string, cmd state.Command) (state.Result, *state.Map, error) {
 	if now != nil {
-		if err := cmp.Or(Supported(now, &cmd), now.Admit(&cmd)); err != nil {
+		if err := cmp.Or(supported(now, &cmd), now.Admit(&cmd)); err != nil {
 			return state.Result{}, nil, err
 		}
 	}
@@ -190,9 +190,9 @@ func needFormat(now *state.Map) error {
 	return nil
 }
 
-// Supported refuses a command that the cluster's level does not have. A node of an older release
+// supported refuses a command that the cluster's level does not have. A node of an older release
 // could not even parse it.
-func Supported(now *state.Map, cmd *state.Command) error {
+func supported(now *state.Map, cmd *state.Command) error {
 	if err := needFormat(now); err != nil {
 		return err
 	}

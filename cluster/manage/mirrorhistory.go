@@ -33,8 +33,8 @@ type KeepRequest struct {
 	Rule string `json:"rule" required:"true" description:"such as '24 hourly, 7 daily', or none"`
 }
 
-// KeepNone is the rule that keeps no history.
-const KeepNone = "none"
+// keepNone is the rule that keeps no history.
+const keepNone = "none"
 
 func momentOf(snaps state.MirrorMoment) MirrorMoment {
 	in := snaps[0].Moment
@@ -65,8 +65,8 @@ func (m *Manager) GetMirrorHistory(ctx context.Context, r MirrorRequest) (Mirror
 // deletes moments.
 func (m *Manager) KeepMirror(ctx context.Context, r KeepRequest) (MirrorHistory, error) {
 	rule, err := retain.Parse(r.Rule)
-	if err != nil && r.Rule != KeepNone {
-		return MirrorHistory{}, Malformed("%.300v, or use %s", err, KeepNone)
+	if err != nil && r.Rule != keepNone {
+		return MirrorHistory{}, Malformed("%.300v, or use %s", err, keepNone)
 	}
 	now, set, err := m.findMirror(ctx, r.Set)
 	if err != nil {
@@ -82,7 +82,7 @@ func (m *Manager) KeepMirror(ctx context.Context, r KeepRequest) (MirrorHistory,
 	if err != nil {
 		return MirrorHistory{}, err
 	}
-	if set.Sends() && r.Rule != KeepNone {
+	if set.Sends() && r.Rule != keepNone {
 		m.warn("", "Warning: the rule applies only while this site is the standby. Set it at the other site too.")
 	}
 	return m.GetMirrorHistory(ctx, MirrorRequest{r.Set})
@@ -91,7 +91,7 @@ func (m *Manager) KeepMirror(ctx context.Context, r KeepRequest) (MirrorHistory,
 // promoteTo proposes a promotion to a moment, and reports what has become of each copy.
 func (m *Manager) promoteTo(ctx context.Context, before *state.Map, cmd state.Command) error {
 	set, tag := cmd.MirrorPromote.Set, cmd.MirrorPromote.To
-	if err := Supported(before, &cmd); err != nil {
+	if err := supported(before, &cmd); err != nil {
 		return err
 	}
 	moment := before.Moment(set, tag)

@@ -27,9 +27,9 @@ type Path struct {
 
 // The states of a Path.
 const (
-	PathUp         = "up"
+	pathUp         = "up"
 	PathDown       = "down"
-	PathRecovering = "recovering"
+	pathRecovering = "recovering"
 )
 
 // PeerAddresses returns the node's peer addresses as the cluster map has them.

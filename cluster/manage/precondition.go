@@ -27,7 +27,7 @@ func (m *Manager) IfMatch(ctx context.Context, names []string, tags string) (*Ma
 	}
 	now, err := m.mapOf(ctx, names)
 	if err == nil {
-		err = Supported(now, &state.Command{If: state.Preconditions{}.And(state.Precondition{})})
+		err = supported(now, &state.Command{If: state.Preconditions{}.And(state.Precondition{})})
 	}
 	if err != nil {
 		return nil, err

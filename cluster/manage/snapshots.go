@@ -174,7 +174,7 @@ func (m *Manager) undoRollback(ctx context.Context, now *state.Map, r VDIRequest
 	cmd := state.Command{Rollback: &state.Rollback{Name: r.Name, Undo: true}}
 	_, err := Lookup(now, r.Name, "")
 	if err == nil {
-		err = cmp.Or(checkRollback(now, r.Name), Supported(now, &cmd))
+		err = cmp.Or(checkRollback(now, r.Name), supported(now, &cmd))
 	}
 	if err != nil {
 		return VDI{}, err

@@ -124,7 +124,7 @@ func (s survey) obstacles(ids ...state.NodeID) state.Obstacles {
 			nodes[i].Self, unreliable = nil, append(unreliable, n)
 		}
 	}
-	o := StopObstacles(s.now, nodes, ids...)
+	o := stopObstacles(s.now, nodes, ids...)
 	if len(o.Reasons) == 0 {
 		return o
 	}
@@ -135,8 +135,8 @@ func (s survey) obstacles(ids ...state.NodeID) state.Obstacles {
 	return o
 }
 
-// StopObstacles says why guests would have to wait if the nodes ids stopped now.
-func StopObstacles(m *state.Map, nodes []Node, ids ...state.NodeID) state.Obstacles {
+// stopObstacles says why guests would have to wait if the nodes ids stopped now.
+func stopObstacles(m *state.Map, nodes []Node, ids ...state.NodeID) state.Obstacles {
 	return health.Assess(FactsOf(m, nodes, time.Now())).StopObstacles(ids...)
 }
 

@@ -46,8 +46,8 @@ func FigureText(f state.Figure) string {
 	return number(f.Used) + " of " + number(*f.Limit)
 }
 
-// TenantsOf lists the tenants of m by name.
-func TenantsOf(m *state.Map) []Tenant {
+// tenantsOf lists the tenants of m by name.
+func tenantsOf(m *state.Map) []Tenant {
 	list, users := []Tenant{}, map[string][]string{}
 	for _, u := range m.Access.Users {
 		users[u.Tenant] = append(users[u.Tenant], u.Name)
@@ -65,7 +65,7 @@ func (m *Manager) ListTenants(ctx context.Context, _ struct{}) ([]Tenant, error)
 	if err != nil {
 		return nil, err
 	}
-	return TenantsOf(now), nil
+	return tenantsOf(now), nil
 }
 
 // CreateTenantRequest creates a tenant.
@@ -267,7 +267,7 @@ func trashedName(cmd state.Command) string {
 // is available is the smaller of the free space and the rest of the quota, and what is used is what
 // counts against the quota.
 func (s Space) ForTenant(view *state.Map) Space {
-	t := TenantsOf(view)[0]
+	t := tenantsOf(view)[0]
 	reduced := Space{Provisioned: t.Used.Size, Pools: []PoolSpace{}, Tenant: &t}
 	for _, p := range s.Pools {
 		if view.Pool(p.Pool) == nil { // it is only planned, and a tenant cannot add it

@@ -242,8 +242,8 @@ func (ds *disks) poke() {
 	}
 }
 
-// ErrLastDisk: the node would have no disk left.
-var ErrLastDisk = errors.New("it is the last working drive of this node: drain the node, or add another drive first")
+// errLastDisk: the node would have no disk left.
+var errLastDisk = errors.New("it is the last working drive of this node: drain the node, or add another drive first")
 
 // remove begins to empty a disk: see Node.RemoveDisk.
 func (ds *disks) remove(name string) error {
@@ -297,7 +297,7 @@ func (ds *disks) refuseRemoval(d *disk) error {
 	}
 	switch all, ofClass := bytesOn(m, d.store, class); {
 	case others[""] == 0:
-		return fmt.Errorf("%w: %w", ErrLastDisk, syscall.EBUSY)
+		return fmt.Errorf("%w: %w", errLastDisk, syscall.EBUSY)
 	case ofClass > 0 && others[class] == 0:
 		return fmt.Errorf("it is this node's last %s drive, and holds VDIs of that class: add another, or move them to other nodes with `sheep node disk class %s unused`: %w", class, d.Dir, syscall.EBUSY)
 	case ofClass > room[class]:

@@ -65,7 +65,7 @@ func TestRule21DiskIsAddedAndRemovedOnARunningNode(t *testing.T) {
 	if _, err := n.AddDisk(t.Context(), second+"/none"); !errors.Is(err, fs.ErrNotExist) {
 		t.Errorf("no directory: %v", err)
 	}
-	if err := n.RemoveDisk(first); !errors.Is(err, ErrLastDisk) || !errors.Is(err, syscall.EBUSY) {
+	if err := n.RemoveDisk(first); !errors.Is(err, errLastDisk) || !errors.Is(err, syscall.EBUSY) {
 		t.Errorf("the only disk: %v", err)
 	}
 	uuid, err := n.AddDisk(t.Context(), second)
@@ -98,7 +98,7 @@ func TestRule21DiskIsAddedAndRemovedOnARunningNode(t *testing.T) {
 	}
 	eventually(t, 5*time.Second, "the cluster knows", func() bool { return len(n.Map().Node(n.Self().Node).Disks) == 1 })
 	eventually(t, 5*time.Second, "it serves", func() bool { return healthy(n.Map(), 1) && n.Leased() })
-	if err := n.RemoveDisk(second); !errors.Is(err, ErrLastDisk) {
+	if err := n.RemoveDisk(second); !errors.Is(err, errLastDisk) {
 		t.Errorf("the only disk: %v", err)
 	}
 	stop(t, n)

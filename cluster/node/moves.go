@@ -242,7 +242,7 @@ func moveEach(ctx context.Context, list []state.GroupID, wanted func() bool, mov
 // move moves one group to the first of the disks that has room for it. If that cannot be now,
 // moveGroups tries again.
 func (ds *disks) move(ctx context.Context, id state.GroupID, disks []*disk) error {
-	err := ErrLastDisk
+	err := errLastDisk
 	for _, to := range disks {
 		if to.returning { // a move would drop the copy that it has brought back
 			return replica.ErrBusy

@@ -26,7 +26,7 @@ func shardGroups(s *objstore.Store) (list []state.GroupID) {
 // the first of its drives that has room. The error is as that of moveAll.
 func (ds *disks) moveShards(ctx context.Context, from *disk, list []state.GroupID, wanted func() bool, to func(state.GroupID) []*disk) error {
 	return moveEach(ctx, list, wanted, func(id state.GroupID) error {
-		err := ErrLastDisk
+		err := errLastDisk
 		for _, d := range to(id) {
 			if err = ds.engine.Holder().Move(ctx, id, from.store, d.store); !errors.Is(err, syscall.ENOSPC) {
 				return err

@@ -43,8 +43,8 @@ var (
 	// ErrBusy: the group cannot be moved now, because it is being resynced or taken over; later it
 	// can.
 	ErrBusy = stall.For(health.ForTurn, errors.New("the group is being resynced"))
-	// ErrSourceFailed: the disk that the group should leave takes no orders any more.
-	ErrSourceFailed = errors.New("its drive has failed")
+	// errSourceFailed: the disk that the group should leave takes no orders any more.
+	errSourceFailed = errors.New("its drive has failed")
 )
 
 // GroupsOn lists the groups that a disk keeps, also those of which nothing is written yet. A copy
@@ -92,7 +92,7 @@ func (e *Engine) Move(ctx context.Context, id state.GroupID, to *objstore.Store,
 		return ErrBusy // a resync comes first, unless it has found no room here
 	case g.local.store.Err() != nil:
 		g.mu.Unlock()
-		return ErrSourceFailed
+		return errSourceFailed
 	}
 	mv := &move{to: to}
 	g.local.move = mv

@@ -6,8 +6,8 @@ import (
 	"time"
 )
 
-// AcknowledgeMax is the longest time for which a finding can be acknowledged.
-const AcknowledgeMax = 366 * 24 * time.Hour
+// acknowledgeMax is the longest time for which a finding can be acknowledged.
+const acknowledgeMax = 366 * 24 * time.Hour
 
 const (
 	acknowledgementsMax = 4096
@@ -63,8 +63,8 @@ func (c *Acknowledge) Check() error {
 	switch {
 	case c.Code == "" || c.Code != OneLine(c.Code) || len(c.Subject) > subjectBytesMax:
 		return refuse(Invalid, "%.60q is not the code of a finding, or its subject is too long", c.Code)
-	case c.For < time.Second || c.For > AcknowledgeMax:
-		return refuse(Invalid, "a finding can be acknowledged for 1 second to %d days", AcknowledgeMax/(24*time.Hour))
+	case c.For < time.Second || c.For > acknowledgeMax:
+		return refuse(Invalid, "a finding can be acknowledged for 1 second to %d days", acknowledgeMax/(24*time.Hour))
 	case OneLine(c.Reason) == "" || len(c.Reason) > lineBytesMax:
 		return refuse(Invalid, "an acknowledgement needs a reason of up to %d bytes", lineBytesMax)
 	}

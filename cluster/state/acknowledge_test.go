@@ -21,7 +21,7 @@ func TestAcknowledgements(t *testing.T) {
 		}
 	}
 	for _, bad := range []Acknowledge{{Reason: "x", For: time.Hour}, {Code: "a", For: time.Hour}, {Code: "a", Reason: "\n", For: time.Hour},
-		{Code: "a", Reason: "x"}, {Code: "a", Reason: "x", For: AcknowledgeMax + 1}, {Code: "a", Reason: strings.Repeat("x", 301), For: time.Hour}} {
+		{Code: "a", Reason: "x"}, {Code: "a", Reason: "x", For: acknowledgeMax + 1}, {Code: "a", Reason: strings.Repeat("x", 301), For: time.Hour}} {
 		apply(Invalid, Command{Acknowledge: &bad})
 	}
 	for _, subject := range []string{"node 1", "node 2", "node 1"} {

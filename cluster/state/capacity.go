@@ -121,8 +121,8 @@ func (m *Map) Weights(class string) []place.Node[NodeID] {
 	return m.weights(class, m.Settings.Placement == ByCapacity, (*Node).stores)
 }
 
-// WeightsByCapacity is Weights as it is, or would be, with the placement ByCapacity.
-func (m *Map) WeightsByCapacity(class string) []place.Node[NodeID] {
+// weightsByCapacity is Weights as it is, or would be, with the placement ByCapacity.
+func (m *Map) weightsByCapacity(class string) []place.Node[NodeID] {
 	return m.weights(class, true, (*Node).stores)
 }
 

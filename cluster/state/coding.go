@@ -12,9 +12,9 @@ import (
 )
 
 const (
-	// DataShardsMax and ParityShardsMax are the limits of the stripe format.
-	DataShardsMax   = 16
-	ParityShardsMax = 15
+	// dataShardsMax and parityShardsMax are the limits of the stripe format.
+	dataShardsMax   = 16
+	parityShardsMax = 15
 
 	// DefaultEncodeAfter is how long data rests before it is encoded.
 	DefaultEncodeAfter = time.Hour
@@ -36,9 +36,9 @@ func ParseCoding(text string) (Coding, error) {
 	k, m, _ := strings.Cut(text, ":")
 	data, errK := strconv.ParseUint(k, 10, 16)
 	parity, errM := strconv.ParseUint(m, 10, 16)
-	if errK != nil || errM != nil || data < 2 || data > DataShardsMax || parity < 1 || parity > ParityShardsMax {
+	if errK != nil || errM != nil || data < 2 || data > dataShardsMax || parity < 1 || parity > parityShardsMax {
 		return Coding{}, refuse(Invalid, "Invalid erasure code %.40q: use K:M like 4:2, with 2 to %d data shards and 1 to %d parity shards",
-			text, DataShardsMax, ParityShardsMax)
+			text, dataShardsMax, parityShardsMax)
 	}
 	return Coding{Data: int(data), Parity: int(parity), Compress: true}, nil
 }
@@ -135,8 +135,8 @@ func (l Layout) Check() error {
 	switch c := l.Code; {
 	case c == Coding{}:
 		return nil
-	case c.Data == 1 && c.Compress && c.Parity > ParityShardsMax:
-		return refuse(Invalid, "Invalid copies %d: compression allows at most %d", c.Parity+1, ParityShardsMax+1)
+	case c.Data == 1 && c.Compress && c.Parity > parityShardsMax:
+		return refuse(Invalid, "Invalid copies %d: compression allows at most %d", c.Parity+1, parityShardsMax+1)
 	case c.Data == 1 && c.Compress && c.Parity >= 0:
 	default:
 		if _, err := ParseCoding(fmt.Sprintf("%d:%d", c.Data, c.Parity)); err != nil {

@@ -70,59 +70,59 @@ func (m *Map) heirsOf(deadNewestFirst []*VDI, basesStay bool) map[uint32]*VDI {
 // CollectedIn says whether a group has reported a deleted VDI collected.
 func (m *Map) CollectedIn(v *VDI, group GroupID) bool { return m.collectedIn(v, group) }
 
-// Plan says what one group may do about one deleted VDI. A collector's report is checked by it.
-type Plan struct {
-	Do      PlanKind
-	Into    uint32 // PlanMerge: the heir, and its generation
+// plan says what one group may do about one deleted VDI. A collector's report is checked by it.
+type plan struct {
+	Do      planKind
+	Into    uint32 // planMerge: the heir, and its generation
 	IntoGen uint64
 }
 
-// PlanKind is the kind of a Plan.
-type PlanKind uint8
+// planKind is the kind of a plan.
+type planKind uint8
 
 const (
-	// PlanNone: the VDI is not deleted, or the group has reported it collected.
-	PlanNone PlanKind = iota
-	// PlanDrop: nothing living stands on it; its tables go.
-	PlanDrop
-	// PlanMerge: one heir stands on it; entries that the heir lacks move there, then its tables go.
-	PlanMerge
-	// PlanKeep: several heirs share it, or it is a base.
-	PlanKeep
-	// PlanWait: its one heir is itself being merged away; the group does that first, and then this
+	// planNone: the VDI is not deleted, or the group has reported it collected.
+	planNone planKind = iota
+	// planDrop: nothing living stands on it; its tables go.
+	planDrop
+	// planMerge: one heir stands on it; entries that the heir lacks move there, then its tables go.
+	planMerge
+	// planKeep: several heirs share it, or it is a base.
+	planKeep
+	// planWait: its one heir is itself being merged away; the group does that first, and then this
 	// one.
-	PlanWait
+	planWait
 )
 
-// CollectPlan says what a group has to do about a vid before it may report it collected. It differs
+// collectPlan says what a group has to do about a vid before it may report it collected. It differs
 // by group: a group that has merged an heir away goes on with the one above it, without waiting for
 // the other groups.
 //
 // A group's collector must work on one vid of a family at a time, and ask again, under the newest
 // map it has, before each order it gives: what stands on a deleted VDI can only become less, so a
-// plan may turn from PlanKeep to PlanMerge to PlanDrop, never back.
-func (m *Map) CollectPlan(vid uint32, group GroupID) Plan {
+// plan may turn from planKeep to planMerge to planDrop, never back.
+func (m *Map) collectPlan(vid uint32, group GroupID) plan {
 	v := m.VDI(vid)
 	if v == nil || !v.Dead() || group.Pool() != v.Pool || m.collectedIn(v, group) {
-		return Plan{Do: PlanNone}
+		return plan{Do: planNone}
 	}
 	heir, n := m.heirs(vid, group)
 	switch {
 	case n > 1 || v.kept():
-		return Plan{Do: PlanKeep}
+		return plan{Do: planKeep}
 	case n == 0:
-		return Plan{Do: PlanDrop}
+		return plan{Do: planDrop}
 	}
 	h := m.VDI(heir)
 	if h.Fill != nil {
-		return Plan{Do: PlanKeep}
+		return plan{Do: planKeep}
 	}
 	if h.Dead() && !h.kept() {
 		if _, n := m.heirs(heir, group); n == 1 { // it will be merged away
-			return Plan{Do: PlanWait}
+			return plan{Do: planWait}
 		}
 	}
-	return Plan{Do: PlanMerge, Into: h.Vid, IntoGen: h.Gen}
+	return plan{Do: planMerge, Into: h.Vid, IntoGen: h.Gen}
 }
 
 // heirs counts the VDIs that stand on vid and are alive, or have living ones above them, and
@@ -175,9 +175,9 @@ func (m *Map) Deleted() []*VDI {
 	return list
 }
 
-// Visible are the vids of a family that something living reads through, itself included (invariant
+// visible are the vids of a family that something living reads through, itself included (invariant
 // 10), ascending.
-func (m *Map) Visible(root uint32) []uint32 {
+func (m *Map) visible(root uint32) []uint32 {
 	var list []uint32
 	for _, v := range m.VDIs {
 		if v.Root == root && (!v.Dead() || m.living(v.Vid)) {
@@ -207,7 +207,7 @@ func (e *edit) collected(c *Collected) *Error {
 		if g.Pool() != v.Pool || g.Index() >= pgs {
 			return refuse(Invalid, "collected %06x: it has nothing in group %x", c.Vid, uint32(g))
 		}
-		if e.m.CollectPlan(c.Vid, g).Do == PlanKeep {
+		if e.m.collectPlan(c.Vid, g).Do == planKeep {
 			return refuse(Invalid, "collected %06x: others still read it", c.Vid)
 		}
 		done[g.Index()/8] |= 1 << (g.Index() % 8)

@@ -374,11 +374,11 @@ func importedBy(tenant string, v *VDI) bool {
 func (m *Map) checkTenantFill(u *User, c *Command) error {
 	switch {
 	case c.GiveUpFill != nil:
-		return u.CheckOwn(c.GiveUpFill.Name)
+		return u.checkOwn(c.GiveUpFill.Name)
 	case c.BeginFill != nil && c.BeginFill.Restore == nil:
-		return u.CheckOwn(c.BeginFill.Name)
+		return u.checkOwn(c.BeginFill.Name)
 	case c.OpenFill != nil && u.Owns(c.OpenFill.Client) && importedBy(u.Tenant, m.VDI(c.OpenFill.Layer.Vid)):
-		return u.CheckOwn(c.OpenFill.Name)
+		return u.checkOwn(c.OpenFill.Name)
 	}
 	return refuse(Denied, "a tenant can fill only the VDIs that it imports")
 }

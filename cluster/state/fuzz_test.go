@@ -131,8 +131,8 @@ func FuzzMap(f *testing.F) {
 		for _, v := range m.VDIs {
 			m.Chain(v.Vid)
 			m.Lookup(v.Name, v.Tag)
-			m.CollectPlan(v.Vid, NewGroupID(v.Pool, 0))
-			m.Visible(v.Root)
+			m.collectPlan(v.Vid, NewGroupID(v.Pool, 0))
+			m.visible(v.Root)
 		}
 		for _, n := range m.Nodes {
 			m.ResumeDue([]Member{m.Current(n.ID)}, func(*Group) bool { return true })

@@ -22,7 +22,7 @@ func (m *Map) CapacityGain() (now, byCapacity uint64, movedPercent int) {
 		}
 		return bytes
 	}
-	quotas := place.Quotas(m.WeightsByCapacity(p.Class), p.PGs, p.Copies)
+	quotas := place.Quotas(m.weightsByCapacity(p.Class), p.PGs, p.Copies)
 	moved, all := 0, 0
 	for id, quota := range quotas {
 		moved, all = moved+max(0, quota-held[id]), all+quota

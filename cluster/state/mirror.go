@@ -26,8 +26,8 @@ import (
 // MirrorSetting is the key of the setting that puts a VDI into a mirror set.
 const MirrorSetting = "mirror"
 
-// MirrorVDIsMax is how many VDIs can join a set. One command holds the attributes of them all.
-const MirrorVDIsMax = 128
+// mirrorVDIsMax is how many VDIs can join a set. One command holds the attributes of them all.
+const mirrorVDIsMax = 128
 
 // MirrorRole is what a site does with a set. Only the primary site can change the set's VDIs.
 type MirrorRole string

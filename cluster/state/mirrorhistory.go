@@ -13,9 +13,9 @@ import (
 // own. No round deletes or changes them (M10).
 
 const (
-	// HistoryTagPrefix begins the tags of a history. VDI.Moment, not the tag, says whose a snapshot
+	// historyTagPrefix begins the tags of a history. VDI.Moment, not the tag, says whose a snapshot
 	// is.
-	HistoryTagPrefix = "history-"
+	historyTagPrefix = "history-"
 	// PromotionTagPrefix begins the tags of the snapshots that a promotion to a moment takes.
 	PromotionTagPrefix = "before-promotion-"
 )
@@ -50,7 +50,7 @@ func (m *Map) Moments(set string) (list []MirrorMoment) {
 	at := map[string]int{}
 	for _, v := range m.Members(set) {
 		for _, snap := range m.Snapshots(v.Name) {
-			if snap.Moment == nil || snap.Moment.ID != v.MirrorID || !strings.HasPrefix(snap.Tag, HistoryTagPrefix) {
+			if snap.Moment == nil || snap.Moment.ID != v.MirrorID || !strings.HasPrefix(snap.Tag, historyTagPrefix) {
 				continue
 			}
 			if _, ok := at[snap.Tag]; !ok {
@@ -143,7 +143,7 @@ func (e *edit) mirrorRemember(c *MirrorRemember) *Error {
 	}
 	copies := slices.DeleteFunc(e.m.Members(s.Name), s.HasLeft)
 	for _, v := range copies {
-		snap, _, err := e.freezeCopy(v, HistoryTagPrefix)
+		snap, _, err := e.freezeCopy(v, historyTagPrefix)
 		if err != nil {
 			return err
 		}

@@ -34,8 +34,8 @@ func (m *Map) StaleCopies(s *MirrorSet) []*VDI {
 	return slices.DeleteFunc(m.Members(s.Name), func(v *VDI) bool { return !s.HasLeft(v) || m.hasLeftName(v) })
 }
 
-// StaleName returns an unused name of the form NAME-left-NUMBER for one of the StaleCopies.
-func (m *Map) StaleName(v *VDI) string {
+// staleName returns an unused name of the form NAME-left-NUMBER for one of the StaleCopies.
+func (m *Map) staleName(v *VDI) string {
 	name := strings.Join(strings.Fields(v.Name), "_") // a new name has no spaces
 	index := m.Index
 	for m.Newest(leftName(name, index)) != nil {
@@ -53,7 +53,7 @@ func (e *edit) renameStale(s *MirrorSet) {
 		if e.m.VDI(v.Vid).State == Closing { // a promotion must not wait for a snapshot rule
 			e.giveUp(v.Vid)
 		}
-		e.rename(v.Name, e.m.StaleName(v))
+		e.rename(v.Name, e.m.staleName(v))
 	}
 }
 

@@ -88,8 +88,8 @@ func (e *edit) changeSet(was, v *VDI) *Error {
 		return refuse(Invalid, "%s belongs to a backup or a restore, and cannot be mirrored", v.Name)
 	case s != nil && s.Role != MirrorPrimary:
 		return refuse(Invalid, "this cluster is not the primary site of mirror set %s, so no VDI can join it here", to)
-	case s != nil && len(e.m.Members(to)) >= MirrorVDIsMax:
-		return refuse(Invalid, "mirror set %s has %d VDIs, more are not possible", to, MirrorVDIsMax)
+	case s != nil && len(e.m.Members(to)) >= mirrorVDIsMax:
+		return refuse(Invalid, "mirror set %s has %d VDIs, more are not possible", to, mirrorVDIsMax)
 	}
 	e.dropRounds(v.Name)
 	if v.MirrorID = ""; to != "" {

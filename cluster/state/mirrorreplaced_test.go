@@ -90,7 +90,7 @@ func TestWhoJoinsTheSetOfARenamedMember(t *testing.T) {
 func TestFullSetTakesNoReplacement(t *testing.T) {
 	m := withMirroredTenant(t, 12, SetTenant{})
 	m, _ = must(t, m, Command{SetVDI: BeforeRename(m.Working("db"))})
-	for i := len(m.Members("acme.s")); i < MirrorVDIsMax; i++ {
+	for i := len(m.Members("acme.s")); i < mirrorVDIsMax; i++ {
 		m, _ = must(t, m, Command{CreateVDI: &CreateVDI{Name: fmt.Sprint("v", i), Size: 1}})
 		m, _ = must(t, m, vdiSetting(fmt.Sprint("v", i), MirrorSetting, "acme.s"))
 	}

@@ -103,8 +103,8 @@ func (m *Map) NodeLabel(id NodeID) string {
 	return n.Addr
 }
 
-// AddrLabel is NodeLabel for the node at an address. It returns other addresses unchanged.
-func (m *Map) AddrLabel(addr string) string {
+// addrLabel is NodeLabel for the node at an address. It returns other addresses unchanged.
+func (m *Map) addrLabel(addr string) string {
 	if nodes, _ := m.FindNodes(addr); len(nodes) == 1 {
 		return m.NodeLabel(nodes[0].ID)
 	}

@@ -106,7 +106,7 @@ func TestDeleteWithSnapshots(t *testing.T) {
 	if got := fmt.Sprint(addresses(done)); got != "[b c]" {
 		t.Errorf("left: %s", got)
 	}
-	if plan := done.CollectPlan(HashName("a"), 0); plan.Do != PlanMerge || plan.Into != done.Working("b").Vid {
+	if plan := done.collectPlan(HashName("a"), 0); plan.Do != planMerge || plan.Into != done.Working("b").Vid {
 		t.Errorf("the clone loses what it stands on: %+v", plan)
 	}
 	refused(t, done, all, Missing, "No VDI found")

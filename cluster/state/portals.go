@@ -109,8 +109,8 @@ type PathReport struct {
 	News []HostReport `json:",omitempty" level:"5"`
 }
 
-// FaultBytesMax bounds PathReport.Fault.
-const FaultBytesMax = wordBytesMax
+// faultBytesMax bounds PathReport.Fault.
+const faultBytesMax = wordBytesMax
 
 func (e *edit) reportPaths(c *ReportPaths) *Error {
 	if !e.m.InService(c.By) {
@@ -119,7 +119,7 @@ func (e *edit) reportPaths(c *ReportPaths) *Error {
 	var changed []*Export
 	seen := map[string]bool{}
 	for _, r := range c.Exports {
-		if seen[r.UUID] || len(r.Fault) > FaultBytesMax {
+		if seen[r.UUID] || len(r.Fault) > faultBytesMax {
 			return refuse(Invalid, "export %.40q is reported twice, or its fault is too long", r.UUID)
 		}
 		if slices.ContainsFunc(r.News, func(n HostReport) bool { return !hostIDText.MatchString(n.ID) || len(n.Twin) > wordBytesMax }) {
@@ -257,15 +257,15 @@ func (e *edit) moveExport(c *MoveExport) *Error {
 	return nil
 }
 
-// Stranded is a host that would have no path to an export.
-type Stranded struct {
+// stranded is a host that would have no path to an export.
+type stranded struct {
 	Export *Export
 	Host   *ExportHost
 }
 
-// StrandedWithout lists the hosts that have a path through one of the nodes ids, and none through
+// strandedWithout lists the hosts that have a path through one of the nodes ids, and none through
 // another node that stays.
-func (m *Map) StrandedWithout(ids []NodeID, stays func(NodeID) bool) (list []Stranded) {
+func (m *Map) strandedWithout(ids []NodeID, stays func(NodeID) bool) (list []stranded) {
 	for _, x := range m.Exports {
 		for i := range x.Hosts {
 			h, affected, left := &x.Hosts[i], false, false
@@ -274,7 +274,7 @@ func (m *Map) StrandedWithout(ids []NodeID, stays func(NodeID) bool) (list []Str
 				affected, left = affected || h.Paths[slot] && stops, left || h.Paths[slot] && !stops && stays(id)
 			}
 			if affected && !left && !h.Revoked {
-				list = append(list, Stranded{x, h})
+				list = append(list, stranded{x, h})
 			}
 		}
 	}
@@ -282,7 +282,7 @@ func (m *Map) StrandedWithout(ids []NodeID, stays func(NodeID) bool) (list []Str
 }
 
 // describeStranded names the first of a list, and counts the others.
-func (m *Map) describeStranded(list []Stranded) string {
+func (m *Map) describeStranded(list []stranded) string {
 	text := fmt.Sprintf("host %s would lose its last NVMe/TCP path to %s", list[0].Host.NQN, m.VDI(list[0].Export.Vid).Address())
 	if len(list) > 1 {
 		text += fmt.Sprintf(" (one of %d such paths)", len(list))
@@ -293,7 +293,7 @@ func (m *Map) describeStranded(list []Stranded) string {
 // checkPaths objects if a host would lose its last path. Waiting may help if the host has had
 // another path, since hosts reconnect by themselves.
 func (s *stopping) checkPaths() {
-	list := s.m.StrandedWithout(s.ids, func(id NodeID) bool { return s.leased[s.m.Current(id)] && !s.m.InMaintenance(id) })
+	list := s.m.strandedWithout(s.ids, func(id NodeID) bool { return s.leased[s.m.Current(id)] && !s.m.InMaintenance(id) })
 	if len(list) == 0 {
 		return
 	}
@@ -311,7 +311,7 @@ func (s *stopping) checkPaths() {
 
 // admitPortalRemoval refuses to remove the only path of a host, which would wait for it for ever.
 func (m *Map) admitPortalRemoval(id NodeID) error {
-	if list := m.StrandedWithout([]NodeID{id}, func(NodeID) bool { return true }); len(list) > 0 {
+	if list := m.strandedWithout([]NodeID{id}, func(NodeID) bool { return true }); len(list) > 0 {
 		return refuse(Busy, "%s: connect the host to another portal, or revoke it", m.describeStranded(list))
 	}
 	return nil

@@ -149,7 +149,7 @@ func plus(a, b uint64) uint64 { return a + min(b, math.MaxUint64-a) }
 // forOperator reports whether a snapshot with this tag is one that an operator's rule, a backup or
 // a mirror takes.
 func forOperator(byTenant, byRule bool, tag string) bool {
-	return !byTenant && (byRule || strings.HasPrefix(tag, MirrorTagPrefix) || strings.HasPrefix(tag, HistoryTagPrefix) ||
+	return !byTenant && (byRule || strings.HasPrefix(tag, MirrorTagPrefix) || strings.HasPrefix(tag, historyTagPrefix) ||
 		strings.HasPrefix(tag, "backup-") && runTag.MatchString(tag))
 }
 

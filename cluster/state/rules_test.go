@@ -552,10 +552,10 @@ func TestDeepChain(t *testing.T) {
 		}
 		did := 0
 		for _, v := range dead {
-			if plan := m.CollectPlan(v.Vid, 0); plan.Do == PlanMerge && plan.Into == m.Working("a").Vid {
+			if plan := m.collectPlan(v.Vid, 0); plan.Do == planMerge && plan.Into == m.Working("a").Vid {
 				step(Command{Collected: &Collected{Vid: v.Vid, Gen: v.Gen, Groups: []GroupID{0}}})
 				did++
-			} else if plan.Do != PlanWait {
+			} else if plan.Do != planWait {
 				t.Fatalf("%06x: %+v", v.Vid, plan)
 			}
 		}
@@ -681,24 +681,24 @@ func TestCollectByGroup(t *testing.T) {
 	m, _ = must(t, m, Command{CloneVDI: &CloneVDI{Name: "a", Snap: "x", New: "b"}})
 	m, _ = must(t, m, Command{DeleteVDI: &DeleteVDI{Name: "a", Snap: "x"}})
 	m, _ = must(t, m, Command{DeleteVDI: &DeleteVDI{Name: "a", Snap: "y"}})
-	expect := func(v *VDI, g GroupID, want Plan) {
+	expect := func(v *VDI, g GroupID, want plan) {
 		t.Helper()
-		if got := m.CollectPlan(v.Vid, g); got != want {
+		if got := m.collectPlan(v.Vid, g); got != want {
 			t.Errorf("%s in group %d: %+v, not %+v", v.Tag, g, got, want)
 		}
 	}
-	expect(x, 0, Plan{Do: PlanKeep})
+	expect(x, 0, plan{Do: planKeep})
 	refused(t, m, Command{Collected: &Collected{Vid: x.Vid, Gen: x.Gen, Groups: []GroupID{0}}}, Invalid, "still read it")
 	refused(t, m, Command{Collected: &Collected{Vid: x.Vid, Gen: x.Gen + 1, Groups: []GroupID{0}}}, Stale, "generation")
 	refused(t, m, Command{Collected: &Collected{Vid: y.Vid, Gen: y.Gen, Groups: []GroupID{2}}}, Invalid, "nothing in group 2")
 	m, _ = must(t, m, Command{DeleteVDI: &DeleteVDI{Name: "b"}})
-	expect(x, 0, Plan{Do: PlanWait})
-	expect(y, 0, Plan{Do: PlanMerge, Into: top.Vid, IntoGen: top.Gen})
+	expect(x, 0, plan{Do: planWait})
+	expect(y, 0, plan{Do: planMerge, Into: top.Vid, IntoGen: top.Gen})
 	m, _ = must(t, m, Command{Collected: &Collected{Vid: y.Vid, Gen: y.Gen, Groups: []GroupID{0}}})
-	expect(y, 0, Plan{Do: PlanNone})
-	expect(x, 0, Plan{Do: PlanMerge, Into: top.Vid, IntoGen: top.Gen})
-	expect(x, 1, Plan{Do: PlanWait})
-	if got := m.Visible(x.Root); len(got) != 3 {
+	expect(y, 0, plan{Do: planNone})
+	expect(x, 0, plan{Do: planMerge, Into: top.Vid, IntoGen: top.Gen})
+	expect(x, 1, plan{Do: planWait})
+	if got := m.visible(x.Root); len(got) != 3 {
 		t.Errorf("visible: %x", got)
 	}
 	m, _ = must(t, m, Command{Collected: &Collected{Vid: x.Vid, Gen: x.Gen, Groups: []GroupID{0}}})

@@ -11,49 +11,49 @@ var ErrTenantShrinks error = refuse(Denied, "a tenant cannot shrink a VDI: ask a
 func (m *Map) CheckTenant(u *User, c *Command) error {
 	switch {
 	case c.CreateVDI != nil:
-		return cmp.Or(u.CheckOwn(c.CreateVDI.Name), m.checkPoolExists(c.CreateVDI))
+		return cmp.Or(u.checkOwn(c.CreateVDI.Name), m.checkPoolExists(c.CreateVDI))
 	case c.CloneVDI != nil:
-		return cmp.Or(u.CheckOwn(c.CloneVDI.New), m.checkSource(u, c.CloneVDI))
+		return cmp.Or(u.checkOwn(c.CloneVDI.New), m.checkSource(u, c.CloneVDI))
 	case c.ResizeVDI != nil && c.ResizeVDI.Sess != 0:
 		return ErrTenantShrinks
 	case c.ResizeVDI != nil:
-		return u.CheckOwn(c.ResizeVDI.Name)
+		return u.checkOwn(c.ResizeVDI.Name)
 	case c.RenameVDI != nil:
-		return u.CheckOwn(c.RenameVDI.Name, c.RenameVDI.New)
+		return u.checkOwn(c.RenameVDI.Name, c.RenameVDI.New)
 	case c.SetShared != nil:
-		return u.CheckOwn(c.SetShared.Name)
+		return u.checkOwn(c.SetShared.Name)
 	case c.ChangeKey != nil:
-		return cmp.Or(u.CheckOwn(c.ChangeKey.Name), m.checkKeyUnkept(c.ChangeKey.Name))
+		return cmp.Or(u.checkOwn(c.ChangeKey.Name), m.checkKeyUnkept(c.ChangeKey.Name))
 	case c.SetVDI != nil:
-		return cmp.Or(u.CheckOwn(c.SetVDI.Name), m.Tenant(u.Tenant).checkSettings(c.SetVDI), m.checkRuleUnkept(c.SetVDI))
+		return cmp.Or(u.checkOwn(c.SetVDI.Name), m.Tenant(u.Tenant).checkSettings(c.SetVDI), m.checkRuleUnkept(c.SetVDI))
 	case c.Rollback != nil:
-		return u.CheckOwn(c.Rollback.Name)
+		return u.checkOwn(c.Rollback.Name)
 	case c.PrepareRollback != nil:
-		return u.CheckOwn(c.PrepareRollback.Name)
+		return u.checkOwn(c.PrepareRollback.Name)
 	case c.GroupRollback != nil:
 		var names []string
 		for _, r := range c.GroupRollback.VDIs {
 			names = append(names, r.Name)
 		}
-		return u.CheckOwn(names...)
+		return u.checkOwn(names...)
 	case c.DeleteVDI != nil && (c.DeleteVDI.ByRule != 0 || c.DeleteVDI.Force && c.DeleteVDI.Snap != ""):
 		return refuse(Denied, "a tenant cannot delete a snapshot by force: ask an operator")
 	case c.DeleteVDI != nil:
-		return cmp.Or(u.CheckOwn(c.DeleteVDI.Name), m.checkSnapshotUnkept(c.DeleteVDI))
+		return cmp.Or(u.checkOwn(c.DeleteVDI.Name), m.checkSnapshotUnkept(c.DeleteVDI))
 	case c.Undelete != nil && c.Undelete.Snap == "" && c.Undelete.As != "":
-		return u.CheckOwn(c.Undelete.Name, c.Undelete.As)
+		return u.checkOwn(c.Undelete.Name, c.Undelete.As)
 	case c.Undelete != nil:
-		return u.CheckOwn(c.Undelete.Name)
+		return u.checkOwn(c.Undelete.Name)
 	case c.PurgeTrash != nil && c.PurgeTrash.Name != "":
-		return u.CheckOwn(c.PurgeTrash.Name)
+		return u.checkOwn(c.PurgeTrash.Name)
 	case c.PurgeTrash != nil:
 		return nil // purgeTrash takes the items of others for missing
 	case c.BeginFill != nil, c.OpenFill != nil, c.GiveUpFill != nil:
 		return m.checkTenantFill(u, c)
 	case c.GrantHost != nil:
-		return cmp.Or(u.CheckOwn(c.GrantHost.Name), m.checkTenantGrant(u, c.GrantHost))
+		return cmp.Or(u.checkOwn(c.GrantHost.Name), m.checkTenantGrant(u, c.GrantHost))
 	case c.RevokeHost != nil:
-		return cmp.Or(u.CheckOwn(c.RevokeHost.Name), m.CheckHost(u, c.RevokeHost.Host))
+		return cmp.Or(u.checkOwn(c.RevokeHost.Name), m.CheckHost(u, c.RevokeHost.Host))
 	case c.RenewHostSecret != nil && c.RenewHostSecret.Host == "", c.EndOldSecrets != nil && c.EndOldSecrets.Host == "":
 		return refuse(Denied, "a tenant cannot replace the secrets of all hosts: name one of its own")
 	case c.RenewHostSecret != nil:
@@ -64,8 +64,8 @@ func (m *Map) CheckTenant(u *User, c *Command) error {
 	return refuse(Denied, "a tenant may not do this")
 }
 
-// CheckOwn refuses names that do not belong to the user's tenant.
-func (u *User) CheckOwn(names ...string) error {
+// checkOwn refuses names that do not belong to the user's tenant.
+func (u *User) checkOwn(names ...string) error {
 	for _, name := range names {
 		if !ownedBy(u.Tenant, name) {
 			return refuse(Denied, "%s may not use the name %.300s: the VDIs of tenant %s have names such as %s.vm1", u.Name, name, u.Tenant, u.Tenant)

@@ -72,8 +72,8 @@ func (m *Map) tenantAt(name string) (int, bool) {
 	return slices.BinarySearchFunc(m.Tenants, name, func(t *Tenant, name string) int { return strings.Compare(t.Name, name) })
 }
 
-// UsersOfTenant returns the names of a tenant's users.
-func (m *Map) UsersOfTenant(tenant string) (names []string) {
+// usersOfTenant returns the names of a tenant's users.
+func (m *Map) usersOfTenant(tenant string) (names []string) {
 	for _, u := range m.Access.Users {
 		if u.Tenant == tenant {
 			names = append(names, u.Name)
@@ -147,7 +147,7 @@ func (e *edit) setTenant(c *SetTenant) *Error {
 // deleteTenant refuses while the tenant has users, whose guests would lose their VDIs.
 func (e *edit) deleteTenant(i int) *Error {
 	name := e.m.Tenants[i].Name
-	if users := e.m.UsersOfTenant(name); len(users) > 0 {
+	if users := e.m.usersOfTenant(name); len(users) > 0 {
 		return refuse(Busy, "tenant %s still has users: first delete each, as with `sheep access delete %s`", name, users[0])
 	}
 	for _, h := range e.m.Tenants[i].Hosts {

@@ -153,7 +153,7 @@ func TestEveryNewVDIGetsTheDefaults(t *testing.T) {
 			t.Errorf("%s has %v and %d copies", name, v.Settings, m.CopiesOf(v))
 		}
 	}
-	for i := len(m.Members("dr")); i < MirrorVDIsMax; i++ {
+	for i := len(m.Members("dr")); i < mirrorVDIsMax; i++ {
 		m = asAnn(t, m, "create acme."+string(rune(0x100+i)))
 	}
 	refused(t, m, byAnn(Command{CreateVDI: &CreateVDI{Name: "acme.z", Size: 1}}), Invalid, "more are not possible")

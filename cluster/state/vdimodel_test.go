@@ -13,7 +13,7 @@ import (
 
 // disks is a cluster reduced to its directory and, per group, the tables of blocks that stores
 // would hold. A write goes to the working vid's table, a read to the nearest table along the chain.
-// Collectors follow CollectPlan, each group at its own pace. Whatever happens, every living VDI
+// Collectors follow collectPlan, each group at its own pace. Whatever happens, every living VDI
 // reads what it should (invariant 10), and nothing is left of the dead (R24). And whatever names
 // are given again, from level 2 on every snapshot is found under the name of its own disk, or of
 // nobody.
@@ -251,14 +251,14 @@ func (d *disks) collect(t *rapid.T) {
 			continue
 		}
 		id := NewGroupID(v.Pool, g)
-		plan := d.m.CollectPlan(v.Vid, id)
-		if plan.Do != PlanDrop && plan.Do != PlanMerge {
+		plan := d.m.collectPlan(v.Vid, id)
+		if plan.Do != planDrop && plan.Do != planMerge {
 			continue
 		}
 		for b := g; b < blocks; b += 4 {
 			x, ok := d.tables[cell{life{v.Vid, v.Gen}, b}]
 			delete(d.tables, cell{life{v.Vid, v.Gen}, b})
-			if !ok || plan.Do == PlanDrop {
+			if !ok || plan.Do == planDrop {
 				continue
 			}
 			heir := cell{life{plan.Into, plan.IntoGen}, b}
@@ -324,10 +324,10 @@ func (d *disks) drain(t *rapid.T) {
 		var did []GroupID
 		for g := range 4 {
 			id := NewGroupID(v.Pool, g)
-			if d.m.CollectPlan(v.Vid, id).Do == PlanDrop {
+			if d.m.collectPlan(v.Vid, id).Do == planDrop {
 				maps.DeleteFunc(d.tables, func(c cell, _ int) bool { return c.vid == v.Vid && c.block%4 == g })
-			} else if d.m.CollectPlan(v.Vid, id).Do != PlanNone {
-				t.Fatalf("%06x: everything is deleted, but the plan is %v", v.Vid, d.m.CollectPlan(v.Vid, id))
+			} else if d.m.collectPlan(v.Vid, id).Do != planNone {
+				t.Fatalf("%06x: everything is deleted, but the plan is %v", v.Vid, d.m.collectPlan(v.Vid, id))
 			}
 			did = append(did, id)
 		}

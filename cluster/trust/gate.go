@@ -24,7 +24,7 @@ const (
 var errNoCertificate = errors.New("this node has no certificate yet")
 
 // ServerConfig shows the node's current certificate, and asks the client for one. The handshake
-// takes any, so that a refusal can be put into words: ask IdentifyTLS.
+// takes any, so that a refusal can be put into words: ask identifyTLS.
 //
 // It is for the NBD port. Unlike the node's own port it accepts TLS 1.2, which the NBD
 // specification requires. nbd-client 3.24 has no other version.
@@ -56,7 +56,7 @@ func (m *Member) serverConfig(protocols ...string) (*tls.Config, error) {
 func (m *Member) Identify(nc net.Conn) Identity {
 	var id Identity
 	if t, ok := beneath[interface{ ConnectionState() tls.ConnectionState }](nc); ok {
-		id = m.IdentifyTLS(t.ConnectionState())
+		id = m.identifyTLS(t.ConnectionState())
 	}
 	if id.Cert == nil && privileged(nc) {
 		id.Kind, id.Name = Local, m.cfg.UUID
@@ -64,8 +64,8 @@ func (m *Member) Identify(nc net.Conn) Identity {
 	return id
 }
 
-// IdentifyTLS says who has shaken hands.
-func (m *Member) IdentifyTLS(cs tls.ConnectionState) Identity {
+// identifyTLS says who has shaken hands.
+func (m *Member) identifyTLS(cs tls.ConnectionState) Identity {
 	if !cs.HandshakeComplete || len(cs.PeerCertificates) == 0 {
 		return Identity{Kind: Anonymous, TLS: true}
 	}

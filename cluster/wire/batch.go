@@ -132,8 +132,8 @@ func (b *Batch) Read(bytes int) { b.read += max(bytes, ripeBytes/ripeReads) }
 // seqread-1m). Smaller batches cost more wake-ups (bench seqread-128k).
 const ripeBytes, ripeReads = 512 << 10, 8
 
-// Ripe reports that the batch should end although more requests are at hand.
-func (b *Batch) Ripe() bool { return b.read >= ripeBytes && len(b.journals) == 0 }
+// ripe reports that the batch should end although more requests are at hand.
+func (b *Batch) ripe() bool { return b.read >= ripeBytes && len(b.journals) == 0 }
 
 // Flush has f flushed at the end of the batch.
 func (b *Batch) Flush(f Flusher) {

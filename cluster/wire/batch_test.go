@@ -86,21 +86,21 @@ func TestBatchBehind(t *testing.T) {
 // written in small pieces.
 func TestRipe(t *testing.T) {
 	var b Batch
-	if b.Read(ripeBytes - 1); b.Ripe() {
+	if b.Read(ripeBytes - 1); b.ripe() {
 		t.Error("ripe before it has enough")
 	}
-	if b.Read(1); !b.Ripe() {
+	if b.Read(1); !b.ripe() {
 		t.Error("not ripe although it has enough")
 	}
-	if b.Journal(asked{what: new([]string)}); b.Ripe() {
+	if b.Journal(asked{what: new([]string)}); b.ripe() {
 		t.Error("ripe although it has a journal to write")
 	}
-	if b.End(); b.Ripe() {
+	if b.End(); b.ripe() {
 		t.Error("ripe after its end")
 	}
 	for i := range ripeReads {
-		if b.Read(4096); b.Ripe() != (i == ripeReads-1) {
-			t.Errorf("after %d small reads: ripe is %v", i+1, b.Ripe())
+		if b.Read(4096); b.ripe() != (i == ripeReads-1) {
+			t.Errorf("after %d small reads: ripe is %v", i+1, b.ripe())
 		}
 	}
 }

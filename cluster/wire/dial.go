@@ -187,7 +187,7 @@ func (ps *Paths) ways(addr string, full bool) (r *route, ways []way, stagger tim
 		for _, p := range r.paths {
 			// A stranger at the main address may be the node's replacement, which raft has to reach
 			// before the cluster map can name it.
-			replaced := p.to == addr && errors.Is(p.fault, ErrStranger)
+			replaced := p.to == addr && errors.Is(p.fault, errStranger)
 			if p.state == state && !p.detour && (needed || replaced) {
 				add(ps.over(r, p, p.to != addr))
 			}

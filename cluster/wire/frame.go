@@ -14,8 +14,8 @@ const (
 
 	// MetaBytesMax bounds what a frame says besides block contents, such as an object's tables.
 	MetaBytesMax = 64 << 20
-	// DataBytesMax bounds the block contents of a frame: one object and its edges.
-	DataBytesMax = 4<<20 + 8192
+	// dataBytesMax bounds the block contents of a frame: one object and its edges.
+	dataBytesMax = 4<<20 + 8192
 )
 
 var castagnoli = crc32.MakeTable(crc32.Castagnoli)
@@ -118,7 +118,7 @@ func headLens(b []byte) (meta, data int, err error) {
 		return 0, 0, fmt.Errorf("%w: begins with %#08x", errFrame, m)
 	}
 	m, d := binary.LittleEndian.Uint32(b[8:]), binary.LittleEndian.Uint32(b[12:])
-	if m > MetaBytesMax || d > DataBytesMax {
+	if m > MetaBytesMax || d > dataBytesMax {
 		return 0, 0, fmt.Errorf("%w: %d bytes of meta, %d of data", errFrame, m, d)
 	}
 	return int(m), int(d), nil

@@ -33,8 +33,8 @@ func TagOf(uuid, addr string) NodeTag {
 	return NodeTag(sum[:len(NodeTag{})])
 }
 
-// ErrStranger means that a connection was accepted by something other than the expected node.
-var ErrStranger = errors.New("another machine or program answers there")
+// errStranger means that a connection was accepted by something other than the expected node.
+var errStranger = errors.New("another machine or program answers there")
 
 // dialNode connects to addr, and returns the connection only if the node with this tag answers.
 func dialNode(n Network, addr string, tag NodeTag, timeout time.Duration) (net.Conn, error) {
@@ -49,7 +49,7 @@ func dialNode(n Network, addr string, tag NodeTag, timeout time.Duration) (net.C
 		_, err = io.ReadFull(nc, answer[:])
 	}
 	if err == io.EOF || err == nil && answer[0] != greetingOK {
-		err = ErrStranger
+		err = errStranger
 	}
 	if err != nil {
 		nc.Close()

@@ -13,8 +13,8 @@ type Mark struct {
 	Index  uint64 // of the primary's map
 }
 
-// MarkBytes is the length of a Mark. In the answer to a read it follows the checksums.
-const MarkBytes = 32
+// markBytes is the length of a Mark. In the answer to a read it follows the checksums.
+const markBytes = 32
 
 func (m *Mark) Append(b []byte) []byte {
 	b = le.AppendUint64(b, m.Term)
@@ -24,7 +24,7 @@ func (m *Mark) Append(b []byte) []byte {
 }
 
 func (m *Mark) Parse(b []byte) error {
-	if len(b) != MarkBytes {
+	if len(b) != markBytes {
 		return errShort
 	}
 	*m = Mark{le.Uint64(b), le.Uint64(b[8:]), le.Uint64(b[16:]), le.Uint64(b[24:])}

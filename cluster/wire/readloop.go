@@ -93,7 +93,7 @@ func (l *readLoop) handleFrames() {
 		if l.f.buf != nil {
 			l.f.buf.Release()
 		}
-		if l.b.Ripe() {
+		if l.b.ripe() {
 			l.b.End()
 		}
 	}

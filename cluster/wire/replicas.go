@@ -140,12 +140,12 @@ func (m *Position) Parse(b []byte) error {
 	}
 	credit, _, _ := ParseAcks(b[24:])
 	*m = Position{Last: Number{le.Uint64(b), le.Uint64(b[8:])}, Commit: le.Uint64(b[16:]), Credit: credit, Syncing: b[head-1]&1 != 0, Lost: b[head-1]&2 != 0}
-	m.Terms = ParseNumbers(b[head:])
+	m.Terms = parseNumbers(b[head:])
 	return nil
 }
 
-// ParseNumbers decodes numbers of 16 bytes each; an odd rest is ignored.
-func ParseNumbers(b []byte) []Number {
+// parseNumbers decodes numbers of 16 bytes each; an odd rest is ignored.
+func parseNumbers(b []byte) []Number {
 	var list []Number
 	for ; len(b) >= 16; b = b[16:] {
 		list = append(list, Number{le.Uint64(b), le.Uint64(b[8:])})

@@ -126,7 +126,7 @@ func (m *SyncEnd) Parse(b []byte) error {
 	if len(b) < 16 || len(b)%16 != 0 {
 		return errShort
 	}
-	list := ParseNumbers(b)
+	list := parseNumbers(b)
 	m.Last, m.Terms = list[0], list[1:]
 	return nil
 }

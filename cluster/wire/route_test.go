@@ -172,7 +172,7 @@ func TestStrangerIsNotTakenForANode(t *testing.T) {
 		}
 		guardian := Greeter{n.Host("self"), map[string]NodeTag{"10.1.0.2:7": TagOf("node", "node:7")}}
 		for _, way := range []Network{ps.Info()[0].Net, guardian} {
-			if _, err := way.Dial("10.1.0.2:7", time.Second); !errors.Is(err, ErrStranger) {
+			if _, err := way.Dial("10.1.0.2:7", time.Second); !errors.Is(err, errStranger) {
 				t.Errorf("%T: %v", way, err)
 			}
 		}
@@ -191,9 +191,9 @@ func TestSuccessorIsReachedAtTheMainAddress(t *testing.T) {
 		r := ps.routes["node:7"]
 		main := r.paths[1]
 		main.fail(time.Now())
-		for _, fault := range []error{errProbeOver, ErrStranger} {
+		for _, fault := range []error{errProbeOver, errStranger} {
 			r.lose(main, time.Now(), fault)
-			if _, err := ps.Dial("node:7", time.Second); (err == nil) != (fault == ErrStranger) {
+			if _, err := ps.Dial("node:7", time.Second); (err == nil) != (fault == errStranger) {
 				t.Errorf("after %q at the main address: %v", fault, err)
 			}
 		}

@@ -2,9 +2,9 @@ package wire
 
 import "time"
 
-// FlagSaturated, on the answer to a ping that was never sent, tells the end that has dialed that a
+// flagSaturated, on the answer to a ping that was never sent, tells the end that has dialed that a
 // reader of the connection has little time left.
-const FlagSaturated = 32
+const flagSaturated = 32
 
 // A reader is saturated if it waits for less than a quarter of the time, in several windows in a
 // row. A single long pause makes only one window.
@@ -48,10 +48,10 @@ func (l *readLoop) fill() error {
 		l.socket.waited = false
 	}
 	if kind := l.last &^ KindAnswer; l.load.note(began.Add(waited), waited) && kind != 0 && kind < KindPropose && kind != KindPing {
-		l.c.tellDialer(l.last, FlagSaturated, &l.b)
+		l.c.tellDialer(l.last, flagSaturated, &l.b)
 	}
 	return nil
 }
 
 // Saturated reports whether a frame is the report of a saturated reader.
-func (f *Frame) Saturated() bool { return f.Kind == KindPing|KindAnswer && f.Flags&FlagSaturated != 0 }
+func (f *Frame) Saturated() bool { return f.Kind == KindPing|KindAnswer && f.Flags&flagSaturated != 0 }

@@ -32,15 +32,15 @@ func (m *Shard) Parse(b []byte) error {
 	return nil
 }
 
-// AppendShards appends a list of shards.
-func AppendShards(b []byte, list []Shard) []byte {
+// appendShards appends a list of shards.
+func appendShards(b []byte, list []Shard) []byte {
 	for i := range list {
 		b = list[i].Append(b)
 	}
 	return b
 }
 
-// ParseShards reads what AppendShards wrote.
+// ParseShards reads what appendShards wrote.
 func ParseShards(b []byte) ([]Shard, error) {
 	if len(b)%shardBytes != 0 {
 		return nil, errShort
@@ -93,7 +93,7 @@ type ShardOrder struct {
 
 func (m *ShardOrder) Append(b []byte) []byte {
 	b = le.AppendUint64(le.AppendUint64(le.AppendUint64(b, m.Index), m.HoldersAt), m.Hash)
-	return AppendShards(b, m.Shards)
+	return appendShards(b, m.Shards)
 }
 
 func (m *ShardOrder) Parse(b []byte) (err error) {
@@ -162,7 +162,7 @@ type ShardNotice struct {
 }
 
 func (m *ShardNotice) Append(b []byte) []byte {
-	return AppendShards(le.AppendUint64(le.AppendUint32(b, m.Node), m.HoldersAt), m.Suspects)
+	return appendShards(le.AppendUint64(le.AppendUint32(b, m.Node), m.HoldersAt), m.Suspects)
 }
 
 func (m *ShardNotice) Parse(b []byte) (err error) {

@@ -78,8 +78,8 @@ func (c *TLSConn) Write(b []byte) (int, error) {
 	return len(b), nil
 }
 
-// WriteBuffers writes all of bufs. It gives up a peer that takes nothing for writeStallMax.
-func (c *TLSConn) WriteBuffers(bufs net.Buffers) error {
+// writeBuffers writes all of bufs. It gives up a peer that takes nothing for writeStallMax.
+func (c *TLSConn) writeBuffers(bufs net.Buffers) error {
 	defer c.SetWriteDeadline(time.Time{})
 	return c.write(bufs, func() { c.SetWriteDeadline(time.Now().Add(writeStallMax)) })
 }
@@ -150,7 +150,7 @@ func (c *TLSConn) writePieces(p *pieces) error {
 	for i, s := range p.segs {
 		bufs[i] = s.b
 	}
-	return c.WriteBuffers(bufs)
+	return c.writeBuffers(bufs)
 }
 
 // records lies beneath crypto/tls. It reads ahead, and gathers what is written.

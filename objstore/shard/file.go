@@ -37,8 +37,8 @@ import (
 	"github.com/sheepdog-go/sheepdog/objstore/vfs"
 )
 
-// MaxBytes is the size of the largest shard.
-const MaxBytes = 4<<20 + 4096
+// maxBytes is the size of the largest shard.
+const maxBytes = 4<<20 + 4096
 
 // On disk; never change a value.
 const (
@@ -98,7 +98,7 @@ func parseName(group uint32, name string) (ID, bool) {
 
 // CheckRange refuses a range that is empty or not within the shard, and an impossible size.
 func (id ID) CheckRange(off int64, n int) error {
-	if id.Size > MaxBytes || off < 0 || n <= 0 || off > int64(id.Size)-int64(n) {
+	if id.Size > maxBytes || off < 0 || n <= 0 || off > int64(id.Size)-int64(n) {
 		return fmt.Errorf("shard %v: %d bytes at %d are out of range: %w", id, n, off, fs.ErrInvalid)
 	}
 	return nil
@@ -279,7 +279,7 @@ func Check(fsys vfs.FS, storeDir string, problem func(path string, err error)) (
 				continue
 			}
 			if shards++; buf == nil {
-				buf = make([]byte, MaxBytes)
+				buf = make([]byte, maxBytes)
 			}
 			if err := ReadAt(fsys, storeDir, id, buf[:id.Size], 0); err != nil {
 				problem(filepath.Join(dir, name), err)

@@ -3,7 +3,7 @@ package shard
 import "testing"
 
 func TestTwoCutsLeadToPages(t *testing.T) {
-	for _, whole := range []Piece{{0, MaxBytes}, {1, MaxBytes - 1}, {PageData - 1, 2}, {5000, 300_000}} {
+	for _, whole := range []Piece{{0, maxBytes}, {1, maxBytes - 1}, {PageData - 1, 2}, {5000, 300_000}} {
 		next := whole.Off
 		for _, p := range Pieces(whole.Off, whole.Len) {
 			pages := Pieces(p.Off, p.Len)

@@ -70,7 +70,7 @@ func listed(t *testing.T, d *Dir, id ID) (there, corrupt bool) {
 func TestEveryRangeReadsBack(t *testing.T) {
 	real := t.TempDir()
 	for _, d := range []*Dir{load(t, newFS(t, 1), storeDir), load(t, vfs.OS{}, real)} {
-		for n, size := range []int{1, pageData - 1, pageData, pageData + 1, 4096, 3 * pageData, chunkPages*pageData + 5, MaxBytes} {
+		for n, size := range []int{1, pageData - 1, pageData, pageData + 1, 4096, 3 * pageData, chunkPages*pageData + 5, maxBytes} {
 			id, data := sample(uint64(n), size)
 			must(t, d.Put(id, data))
 			if got, err := d.ReadWhole(id); err != nil || !bytes.Equal(got, data) {
@@ -228,7 +228,7 @@ func FuzzName(f *testing.F) {
 	f.Add("00000abc00000005.3.9.256.5.v1")
 	f.Add("00000abc00000005.3.9.2.5.v1.4.new")
 	f.Fuzz(func(t *testing.T, name string) {
-		if id, ok := parseName(1, name); ok && (id.fileName() != name || id.Size == 0 || id.Size > MaxBytes) {
+		if id, ok := parseName(1, name); ok && (id.fileName() != name || id.Size == 0 || id.Size > maxBytes) {
 			t.Errorf("%q is taken for %+v", name, id)
 		}
 	})

@@ -12,15 +12,15 @@ import (
 
 // Limits that are part of the format.
 const (
-	BlockSize = 4096
+	blockSize = 4096
 	BlocksMax = 1024 // in one stripe
-	KMax      = 16
-	MMax      = 15
+	kMax      = 16
+	mMax      = 15
 )
 
 var (
-	// ErrFormat is a record, a name or an argument that is not valid.
-	ErrFormat = errors.New("malformed")
+	// errFormat is a record, a name or an argument that is not valid.
+	errFormat = errors.New("malformed")
 	// ErrCorrupt means that shards do not hold the bytes that were encoded.
 	ErrCorrupt = errors.New("shard is corrupt")
 	// ErrTooFew means that fewer than K shards are available.
@@ -44,8 +44,8 @@ func (c Code) String() string { return fmt.Sprintf("%d:%d", c.K, c.M) }
 
 // Validate refuses a code that the format cannot hold. 1:0 is a single compressed copy.
 func (c Code) Validate() error {
-	if c.K < 1 || c.K > KMax || c.M < 0 || c.M > MMax || c.K > 1 && c.M == 0 {
-		return fmt.Errorf("code %v: want 1 to %d data shards and 1 to %d parity shards: %w", c, KMax, MMax, ErrFormat)
+	if c.K < 1 || c.K > kMax || c.M < 0 || c.M > mMax || c.K > 1 && c.M == 0 {
+		return fmt.Errorf("code %v: want 1 to %d data shards and 1 to %d parity shards: %w", c, kMax, mMax, errFormat)
 	}
 	return nil
 }
@@ -97,7 +97,7 @@ func (c Code) Reconstruct(parts [][]byte, shard int) ([]byte, error) {
 		return nil, err
 	}
 	if len(parts) != c.Shards() || shard < 0 || shard >= len(parts) {
-		return nil, fmt.Errorf("reconstruct shard %d of %d with code %v: %w", shard, len(parts), c, ErrFormat)
+		return nil, fmt.Errorf("reconstruct shard %d of %d with code %v: %w", shard, len(parts), c, errFormat)
 	}
 	if len(parts[shard]) > 0 {
 		return parts[shard], nil
@@ -119,7 +119,7 @@ func (c Code) Reconstruct(parts [][]byte, shard int) ([]byte, error) {
 	wanted := make([]bool, len(all))
 	wanted[shard] = true
 	if err := c.coder().ReconstructSome(all, wanted); err != nil {
-		return nil, fmt.Errorf("reconstruct shard %d: %v: %w", shard, err, ErrFormat)
+		return nil, fmt.Errorf("reconstruct shard %d: %v: %w", shard, err, errFormat)
 	}
 	return all[shard], nil
 }

@@ -29,10 +29,10 @@ func (c Codec) String() string {
 }
 
 // compressedMax is the longest compressed block. A smaller gain is not worth the time of each read.
-const compressedMax = BlockSize - BlockSize/8
+const compressedMax = blockSize - blockSize/8
 
-// Packer collects the blocks of one stripe. It is for one goroutine, and ends with Encode.
-type Packer struct {
+// packer collects the blocks of one stripe. It is for one goroutine, and ends with Encode.
+type packer struct {
 	codec   Codec
 	zstd    *zstd.Encoder // nil for Raw
 	frame   []byte
@@ -40,14 +40,14 @@ type Packer struct {
 	lengths []uint16
 }
 
-// NewPacker begins a stripe.
-func NewPacker(codec Codec) *Packer {
-	p := &Packer{codec: codec}
+// newPacker begins a stripe.
+func newPacker(codec Codec) *packer {
+	p := &packer{codec: codec}
 	// Blocks without repeats get no entropy coding. It gains 2 % on the files of a Debian system,
 	// and makes packing of incompressible data take 3.6 times as long.
 	if codec == Zstd {
 		p.zstd = must(zstd.NewWriter(nil, zstd.WithEncoderLevel(zstd.SpeedFastest), zstd.WithEncoderConcurrency(1),
-			zstd.WithEncoderCRC(false), zstd.WithSingleSegment(true), zstd.WithWindowSize(BlockSize), zstd.WithLowerEncoderMem(true)))
+			zstd.WithEncoderCRC(false), zstd.WithSingleSegment(true), zstd.WithWindowSize(blockSize), zstd.WithLowerEncoderMem(true)))
 	}
 	return p
 }
@@ -61,42 +61,42 @@ func must[T any](v T, err error) T {
 }
 
 // Len is the number of blocks so far, which is the place of the next one.
-func (p *Packer) Len() int { return len(p.lengths) }
+func (p *packer) Len() int { return len(p.lengths) }
 
-// Add adds the first BlockSize bytes of block.
-func (p *Packer) Add(block []byte) {
-	if !p.AddIfSmaller(block) {
-		p.add(block[:BlockSize])
+// Add adds the first blockSize bytes of block.
+func (p *packer) Add(block []byte) {
+	if !p.addIfSmaller(block) {
+		p.add(block[:blockSize])
 	}
 }
 
-// AddIfSmaller is Add for a block that compresses by an eighth. It returns false for others.
-func (p *Packer) AddIfSmaller(block []byte) bool {
+// addIfSmaller is Add for a block that compresses by an eighth. It returns false for others.
+func (p *packer) addIfSmaller(block []byte) bool {
 	if p.zstd == nil {
 		return false
 	}
-	if p.frame = p.zstd.EncodeAll(block[:BlockSize], p.frame[:0]); len(p.frame) > compressedMax {
+	if p.frame = p.zstd.EncodeAll(block[:blockSize], p.frame[:0]); len(p.frame) > compressedMax {
 		return false
 	}
 	p.add(p.frame)
 	return true
 }
 
-func (p *Packer) add(packed []byte) {
+func (p *packer) add(packed []byte) {
 	if len(p.packed)+len(packed) > cap(p.packed) { // append would copy a large stripe many times
-		p.packed = slices.Grow(p.packed, max(len(p.packed), 16*BlockSize))
+		p.packed = slices.Grow(p.packed, max(len(p.packed), 16*blockSize))
 	}
 	p.packed = append(p.packed, packed...)
 	p.lengths = append(p.lengths, uint16(len(packed)))
 }
 
 // Encode returns the stripe's record and its shards. Shards may share memory.
-func (p *Packer) Encode(name Name, code Code) (*Record, [][]byte, error) {
+func (p *packer) Encode(name Name, code Code) (*Record, [][]byte, error) {
 	if err := code.Validate(); err != nil {
 		return nil, nil, err
 	}
 	if p.Len() == 0 || p.Len() > BlocksMax || p.codec >= codecEnd {
-		return nil, nil, fmt.Errorf("encode stripe %v: %d blocks with %v: %w", name, p.Len(), p.codec, ErrFormat)
+		return nil, nil, fmt.Errorf("encode stripe %v: %d blocks with %v: %w", name, p.Len(), p.codec, errFormat)
 	}
 	padding := code.K*code.shardSize(len(p.packed)) - len(p.packed)
 	shards, err := code.split(append(p.packed, make([]byte, padding)...))
@@ -107,17 +107,17 @@ func (p *Packer) Encode(name Name, code Code) (*Record, [][]byte, error) {
 	for _, s := range shards {
 		r.Hashes = append(r.Hashes, Hash(s))
 	}
-	*p = Packer{codec: p.codec}
+	*p = packer{codec: p.codec}
 	return r, shards, nil
 }
 
 // Encode makes a stripe of consecutive blocks.
 func Encode(name Name, code Code, codec Codec, blocks []byte) (*Record, [][]byte, error) {
-	if len(blocks)%BlockSize != 0 {
-		return nil, nil, fmt.Errorf("encode stripe %v: %d bytes: %w", name, len(blocks), ErrFormat)
+	if len(blocks)%blockSize != 0 {
+		return nil, nil, fmt.Errorf("encode stripe %v: %d bytes: %w", name, len(blocks), errFormat)
 	}
-	p := NewPacker(codec)
-	for block := range slices.Chunk(blocks, BlockSize) {
+	p := newPacker(codec)
+	for block := range slices.Chunk(blocks, blockSize) {
 		p.Add(block)
 	}
 	return p.Encode(name, code)
@@ -128,8 +128,8 @@ func Encode(name Name, code Code, codec Codec, blocks []byte) (*Record, [][]byte
 // since reading the data shards alone would not show that the parity is right.
 func (r *Record) Verify(shards [][]byte, blocks []byte) error {
 	c := r.Code
-	if len(shards) != c.Shards() || len(blocks) != r.Blocks()*BlockSize {
-		return fmt.Errorf("verify stripe %v: %d shards and %d bytes: %w", r.Name, len(shards), len(blocks), ErrFormat)
+	if len(shards) != c.Shards() || len(blocks) != r.Blocks()*blockSize {
+		return fmt.Errorf("verify stripe %v: %d shards and %d bytes: %w", r.Name, len(shards), len(blocks), errFormat)
 	}
 	for i, s := range shards {
 		if s == nil && i >= c.K {
@@ -150,9 +150,9 @@ func (r *Record) Verify(shards [][]byte, blocks []byte) error {
 			return err
 		}
 	}
-	packed, block := slices.Concat(data...), make([]byte, BlockSize)
+	packed, block := slices.Concat(data...), make([]byte, blockSize)
 	for place, n := range r.Lengths {
-		if !unpackBlock(packed[:n], block) || !bytes.Equal(block, blocks[place*BlockSize:][:BlockSize]) {
+		if !unpackBlock(packed[:n], block) || !bytes.Equal(block, blocks[place*blockSize:][:blockSize]) {
 			return fmt.Errorf("verify stripe %v: place %d decodes to other bytes: %w", r.Name, place, ErrCorrupt)
 		}
 		packed = packed[n:]

@@ -39,28 +39,28 @@ var castagnoli = crc32.MakeTable(crc32.Castagnoli)
 
 // decoder is shared by all goroutines. It starts none, and allocates its buffers when it is used.
 var decoder = must(zstd.NewReader(nil, zstd.WithDecoderConcurrency(0), zstd.WithDecodeAllCapLimit(true),
-	zstd.WithDecoderMaxMemory(16*BlockSize)))
+	zstd.WithDecoderMaxMemory(16*blockSize)))
 
-// unpackBlock fills block, which has BlockSize bytes, and says whether packed is a block.
+// unpackBlock fills block, which has blockSize bytes, and says whether packed is a block.
 func unpackBlock(packed, block []byte) bool {
-	if len(packed) < BlockSize {
+	if len(packed) < blockSize {
 		var err error
-		if packed, err = decoder.DecodeAll(packed, block[:0:BlockSize]); err != nil {
+		if packed, err = decoder.DecodeAll(packed, block[:0:blockSize]); err != nil {
 			return false
 		}
 	}
 	copy(block, packed)
-	return len(packed) == BlockSize
+	return len(packed) == blockSize
 }
 
 // Unpack decodes one block for each of crcs, from place on, into dst. packed is the bytes that
 // Ranges names. Each block must have its CRC-32C (E5), or the error is ErrCorrupt.
 func (r *Record) Unpack(place int, packed, dst []byte, crcs []uint32) error {
-	if !r.holds(place, len(crcs)) || len(dst) < len(crcs)*BlockSize || len(packed) != sum(r.Lengths[place:place+len(crcs)]) {
-		return fmt.Errorf("unpack stripe %v places %d+%d from %d bytes: %w", r.Name, place, len(crcs), len(packed), ErrFormat)
+	if !r.holds(place, len(crcs)) || len(dst) < len(crcs)*blockSize || len(packed) != sum(r.Lengths[place:place+len(crcs)]) {
+		return fmt.Errorf("unpack stripe %v places %d+%d from %d bytes: %w", r.Name, place, len(crcs), len(packed), errFormat)
 	}
 	for i, crc := range crcs {
-		n, block := r.Lengths[place+i], dst[i*BlockSize:][:BlockSize]
+		n, block := r.Lengths[place+i], dst[i*blockSize:][:blockSize]
 		if !unpackBlock(packed[:n], block) || crc32.Checksum(block, castagnoli) != crc {
 			return fmt.Errorf("stripe %v place %d fails its checksum: %w", r.Name, place+i, ErrCorrupt)
 		}

@@ -23,12 +23,12 @@ type Record struct {
 	Name    Name
 	Code    Code
 	Codec   Codec
-	Lengths []uint16 // of each packed block; BlockSize: it is not compressed
+	Lengths []uint16 // of each packed block; blockSize: it is not compressed
 	Hashes  []uint64 // of each shard
 }
 
-// RecordSize is the length of a marshaled record.
-const RecordSize = BlockSize
+// recordSize is the length of a marshaled record.
+const recordSize = blockSize
 
 const (
 	recordMagic  = "SSTR"
@@ -36,10 +36,10 @@ const (
 	recordHead   = 40
 )
 
-// Marshal returns the RecordSize bytes of a record that Encode or ParseRecord made.
+// Marshal returns the recordSize bytes of a record that Encode or ParseRecord made.
 func (r *Record) Marshal() []byte {
 	le := binary.LittleEndian
-	b := append(make([]byte, 0, RecordSize), recordMagic...)
+	b := append(make([]byte, 0, recordSize), recordMagic...)
 	b = append(b, recordFormat, byte(r.Codec), byte(r.Code.K), byte(r.Code.M))
 	for _, v := range [...]uint64{r.Name.Key, r.Name.Term, r.Name.N, uint64(len(r.Lengths))} {
 		b = le.AppendUint64(b, v)
@@ -50,19 +50,19 @@ func (r *Record) Marshal() []byte {
 	for _, n := range r.Lengths {
 		b = le.AppendUint16(b, n)
 	}
-	return b[:RecordSize]
+	return b[:recordSize]
 }
 
-var zeros [RecordSize]byte
+var zeros [recordSize]byte
 
 // ParseRecord decodes a record. It does not keep b.
 func ParseRecord(b []byte) (*Record, error) {
 	le := binary.LittleEndian
-	if len(b) != RecordSize || string(b[:4]) != recordMagic {
-		return nil, fmt.Errorf("not a stripe's record: %w", ErrFormat)
+	if len(b) != recordSize || string(b[:4]) != recordMagic {
+		return nil, fmt.Errorf("not a stripe's record: %w", errFormat)
 	}
 	if b[4] != recordFormat || Codec(b[5]) >= codecEnd {
-		return nil, fmt.Errorf("stripe record of format %d with codec %d needs a newer program: %w", b[4], b[5], ErrFormat)
+		return nil, fmt.Errorf("stripe record of format %d with codec %d needs a newer program: %w", b[4], b[5], errFormat)
 	}
 	r := &Record{
 		Name:  Name{le.Uint64(b[8:]), le.Uint64(b[16:]), le.Uint64(b[24:])},
@@ -74,7 +74,7 @@ func ParseRecord(b []byte) (*Record, error) {
 	}
 	blocks := le.Uint64(b[32:])
 	if blocks == 0 || blocks > BlocksMax {
-		return nil, fmt.Errorf("record of stripe %v: %d blocks: %w", r.Name, blocks, ErrFormat)
+		return nil, fmt.Errorf("record of stripe %v: %d blocks: %w", r.Name, blocks, errFormat)
 	}
 	r.Hashes, r.Lengths, b = make([]uint64, r.Code.Shards()), make([]uint16, blocks), b[recordHead:]
 	for i := range r.Hashes {
@@ -82,13 +82,13 @@ func ParseRecord(b []byte) (*Record, error) {
 	}
 	for i := range r.Lengths {
 		n := le.Uint16(b[2*i:])
-		if n == 0 || n > BlockSize || n < BlockSize && r.Codec == Raw {
-			return nil, fmt.Errorf("record of stripe %v: place %d has %d bytes: %w", r.Name, i, n, ErrFormat)
+		if n == 0 || n > blockSize || n < blockSize && r.Codec == Raw {
+			return nil, fmt.Errorf("record of stripe %v: place %d has %d bytes: %w", r.Name, i, n, errFormat)
 		}
 		r.Lengths[i] = n
 	}
 	if b = b[2*blocks:]; string(b) != string(zeros[:len(b)]) {
-		return nil, fmt.Errorf("record of stripe %v: reserved bytes are not zero: %w", r.Name, ErrFormat)
+		return nil, fmt.Errorf("record of stripe %v: reserved bytes are not zero: %w", r.Name, errFormat)
 	}
 	return r, nil
 }
@@ -99,7 +99,7 @@ func (r *Record) Blocks() int { return len(r.Lengths) }
 // PackedSize is the size of all blocks after compression.
 func (r *Record) PackedSize() int { return sum(r.Lengths) }
 
-// ShardSize is the size of each shard. It is a multiple of BlockSize, so a block of a stripe
+// ShardSize is the size of each shard. It is a multiple of blockSize, so a block of a stripe
 // without compression lies in one shard and in one page of it.
 func (r *Record) ShardSize() int { return r.Code.shardSize(r.PackedSize()) }
 
@@ -107,8 +107,8 @@ func (r *Record) ShardSize() int { return r.Code.shardSize(r.PackedSize()) }
 func (r *Record) StoredSize() int { return r.ShardSize() * r.Code.Shards() }
 
 func (c Code) shardSize(packed int) int {
-	row := c.K * BlockSize
-	return (packed + row - 1) / row * BlockSize
+	row := c.K * blockSize
+	return (packed + row - 1) / row * blockSize
 }
 
 func sum(lengths []uint16) (n int) {
@@ -124,7 +124,7 @@ func Hash(shard []byte) uint64 { return xxhash.Sum64(shard) }
 // CheckShard returns ErrCorrupt unless shard is all of the stripe's shard i.
 func (r *Record) CheckShard(i int, shard []byte) error {
 	if i < 0 || i >= len(r.Hashes) {
-		return fmt.Errorf("stripe %v has no shard %d: %w", r.Name, i, ErrFormat)
+		return fmt.Errorf("stripe %v has no shard %d: %w", r.Name, i, errFormat)
 	}
 	if len(shard) != r.ShardSize() || Hash(shard) != r.Hashes[i] {
 		return fmt.Errorf("shard %d of stripe %v does not match its record: %w", i, r.Name, ErrCorrupt)

@@ -33,7 +33,7 @@ func TestE7RemainsDecodePageByPage(t *testing.T) {
 				t.Errorf("%v: shard %d is not rebuilt: %v", code, i, err)
 			}
 		}
-		m, lost, got := remains(code.K), 0, make([]byte, BlockSize)
+		m, lost, got := remains(code.K), 0, make([]byte, blockSize)
 		for place, crc := range crcsOf(blocks) {
 			inPage := false
 			for _, at := range r.Ranges(place, 1) {
@@ -42,7 +42,7 @@ func TestE7RemainsDecodePageByPage(t *testing.T) {
 			switch err := m.Block(place, got, crc); {
 			case inPage && errors.Is(err, ErrTooFew):
 				lost++
-			case inPage || err != nil || !bytes.Equal(got, blocks[place*BlockSize:][:BlockSize]):
+			case inPage || err != nil || !bytes.Equal(got, blocks[place*blockSize:][:blockSize]):
 				t.Errorf("%v: place %d lies in the bad page: %v; error: %v", code, place, inPage, err)
 			}
 		}

@@ -22,27 +22,27 @@ var testName = Name{Key: 0x7c2b2500000011, Term: 3, N: 9}
 
 // sampleBlocks mixes blocks of zeros, of text, of noise, and of noise with a short tail of zeros.
 func sampleBlocks(n int) []byte {
-	b := make([]byte, n*BlockSize)
+	b := make([]byte, n*blockSize)
 	noise := rand.NewChaCha8([32]byte{1})
 	for i := range n {
-		switch block := b[i*BlockSize:][:BlockSize]; i % 4 {
+		switch block := b[i*blockSize:][:blockSize]; i % 4 {
 		case 0:
 			noise.Read(block)
 		case 1:
 			var text []byte
-			for len(text) < BlockSize {
+			for len(text) < blockSize {
 				text = fmt.Appendf(text, "line %d of block %d\n", noise.Uint64()%1000, i)
 			}
 			copy(block, text)
 		case 2:
-			noise.Read(block[:BlockSize-300])
+			noise.Read(block[:blockSize-300])
 		}
 	}
 	return b
 }
 
 func crcsOf(blocks []byte) (crcs []uint32) {
-	for b := range slices.Chunk(blocks, BlockSize) {
+	for b := range slices.Chunk(blocks, blockSize) {
 		crcs = append(crcs, crc32.Checksum(b, castagnoli))
 	}
 	return crcs
@@ -125,12 +125,12 @@ func TestEverySetOfLostShards(t *testing.T) {
 
 func TestWidestAndLargestStripe(t *testing.T) {
 	blocks := sampleBlocks(BlocksMax)
-	r, shards := encode(t, Code{KMax, MMax}, Zstd, blocks)
+	r, shards := encode(t, Code{kMax, mMax}, Zstd, blocks)
 	parsed, err := ParseRecord(r.Marshal())
 	if err != nil || !reflect.DeepEqual(parsed, r) {
 		t.Fatalf("the record differs, or %v", err)
 	}
-	if err := checkLoss(r, shards, blocks, 1<<MMax-1, false); err != nil {
+	if err := checkLoss(r, shards, blocks, 1<<mMax-1, false); err != nil {
 		t.Fatal(err)
 	}
 }
@@ -142,17 +142,17 @@ func TestEveryRunReadsItsOwnBytes(t *testing.T) {
 		r, shards := encode(t, Code{4, 2}, codec, blocks)
 		for place := range r.Blocks() {
 			for end := place + 1; end <= r.Blocks(); end++ {
-				fetched, got := 0, make([]byte, (end-place)*BlockSize)
+				fetched, got := 0, make([]byte, (end-place)*blockSize)
 				err := r.Read(place, got, crcs[place:end], func(at Range) ([]byte, error) {
 					fetched += at.Len
 					return fetchFrom(shards)(at)
 				})
-				if err != nil || !bytes.Equal(got, blocks[place*BlockSize:end*BlockSize]) || fetched != sum(r.Lengths[place:end]) {
+				if err != nil || !bytes.Equal(got, blocks[place*blockSize:end*blockSize]) || fetched != sum(r.Lengths[place:end]) {
 					t.Fatalf("%v, places %d to %d: fetched %d bytes, %v", codec, place, end, fetched, err)
 				}
 			}
 		}
-		if err := r.Read(13, make([]byte, 2*BlockSize), crcs[:2], fetchFrom(shards)); !errors.Is(err, ErrFormat) {
+		if err := r.Read(13, make([]byte, 2*blockSize), crcs[:2], fetchFrom(shards)); !errors.Is(err, errFormat) {
 			t.Errorf("a read beyond the last place: %v", err)
 		}
 	}
@@ -161,11 +161,11 @@ func TestEveryRunReadsItsOwnBytes(t *testing.T) {
 func TestBlocksThatGainLittleStayRaw(t *testing.T) {
 	blocks := sampleBlocks(4)
 	r, _ := encode(t, Code{2, 1}, Zstd, blocks)
-	if l := r.Lengths; l[0] != BlockSize || l[1] > BlockSize/2 || l[2] != BlockSize || l[3] > 32 {
+	if l := r.Lengths; l[0] != blockSize || l[1] > blockSize/2 || l[2] != blockSize || l[3] > 32 {
 		t.Errorf("lengths of noise, text, mostly noise and zeros: %v", l)
 	}
-	p := NewPacker(Zstd)
-	if p.AddIfSmaller(blocks) || !p.AddIfSmaller(blocks[BlockSize:]) || p.Len() != 1 || NewPacker(Raw).AddIfSmaller(blocks[BlockSize:]) {
+	p := newPacker(Zstd)
+	if p.addIfSmaller(blocks) || !p.addIfSmaller(blocks[blockSize:]) || p.Len() != 1 || newPacker(Raw).addIfSmaller(blocks[blockSize:]) {
 		t.Error("AddIfSmaller takes the wrong blocks")
 	}
 }
@@ -175,7 +175,7 @@ func TestE5WrongBlockIsRefused(t *testing.T) {
 	blocks := sampleBlocks(4)
 	r, shards := encode(t, Code{2, 1}, Zstd, blocks)
 	for place := range 3 {
-		if err := r.Read(place, make([]byte, BlockSize), crcsOf(blocks)[3:], fetchFrom(shards)); !errors.Is(err, ErrCorrupt) {
+		if err := r.Read(place, make([]byte, blockSize), crcsOf(blocks)[3:], fetchFrom(shards)); !errors.Is(err, ErrCorrupt) {
 			t.Errorf("place %d: %v", place, err)
 		}
 	}
@@ -193,7 +193,7 @@ func TestE2VerifyDecodesThroughParity(t *testing.T) {
 		if err := r.Verify(spoil(shards, 1<<(c.Shards()-1), false), blocks); !errors.Is(err, ErrTooFew) {
 			t.Errorf("%v without its last shard: %v", c, err)
 		}
-		if err := r.Verify(shards, slices.Concat(blocks[BlockSize:], blocks[:BlockSize])); !errors.Is(err, ErrCorrupt) {
+		if err := r.Verify(shards, slices.Concat(blocks[blockSize:], blocks[:blockSize])); !errors.Is(err, ErrCorrupt) {
 			t.Errorf("%v with other blocks: %v", c, err)
 		}
 		for i := range shards {
@@ -213,14 +213,14 @@ func TestBadArguments(t *testing.T) {
 		codec Codec
 		bytes int
 	}{
-		{Code{0, 1}, Raw, BlockSize}, {Code{2, 0}, Raw, BlockSize}, {Code{KMax + 1, 1}, Raw, BlockSize}, {Code{2, MMax + 1}, Raw, BlockSize},
-		{Code{2, 1}, codecEnd, BlockSize}, {Code{2, 1}, Raw, 0}, {Code{2, 1}, Raw, 100}, {Code{2, 1}, Raw, (BlocksMax + 1) * BlockSize},
+		{Code{0, 1}, Raw, blockSize}, {Code{2, 0}, Raw, blockSize}, {Code{kMax + 1, 1}, Raw, blockSize}, {Code{2, mMax + 1}, Raw, blockSize},
+		{Code{2, 1}, codecEnd, blockSize}, {Code{2, 1}, Raw, 0}, {Code{2, 1}, Raw, 100}, {Code{2, 1}, Raw, (BlocksMax + 1) * blockSize},
 	} {
-		if _, _, err := Encode(testName, x.code, x.codec, make([]byte, x.bytes)); !errors.Is(err, ErrFormat) {
+		if _, _, err := Encode(testName, x.code, x.codec, make([]byte, x.bytes)); !errors.Is(err, errFormat) {
 			t.Errorf("%+v: %v", x, err)
 		}
 	}
-	if _, err := (Code{2, 1}).Reconstruct([][]byte{nil, {1}, {1, 2}}, 0); !errors.Is(err, ErrFormat) {
+	if _, err := (Code{2, 1}).Reconstruct([][]byte{nil, {1}, {1, 2}}, 0); !errors.Is(err, errFormat) {
 		t.Errorf("parts of different lengths: %v", err)
 	}
 }
@@ -250,11 +250,11 @@ func fixedStripe(t *testing.T, c Code, codec Codec, blocks []byte) (*Record, [][
 	if err != nil {
 		t.Fatal(err)
 	}
-	r, err := ParseRecord(b[:RecordSize])
-	if err != nil || r.Name != testName || r.Code != c || r.Codec != codec || len(b) != RecordSize+r.StoredSize() {
+	r, err := ParseRecord(b[:recordSize])
+	if err != nil || r.Name != testName || r.Code != c || r.Codec != codec || len(b) != recordSize+r.StoredSize() {
 		t.Fatalf("%s: %+v, %v", name, r, err)
 	}
-	return r, slices.Collect(slices.Chunk(b[RecordSize:], r.ShardSize()))
+	return r, slices.Collect(slices.Chunk(b[recordSize:], r.ShardSize()))
 }
 
 // TestFixedShardsDecode reads stripes that were written once, with the vector code of the erasure
@@ -293,10 +293,10 @@ func TestParityIsTheDocumentedCode(t *testing.T) {
 			inverse[byte(i)] = byte(i >> 8)
 		}
 	}
-	for _, c := range []Code{{2, 1}, {4, 2}, {KMax, MMax}} {
+	for _, c := range []Code{{2, 1}, {4, 2}, {kMax, mMax}} {
 		_, shards := encode(t, c, Raw, sampleBlocks(c.K))
 		for r := c.K; r < c.Shards(); r++ {
-			want := make([]byte, BlockSize)
+			want := make([]byte, blockSize)
 			for col, shard := range shards[:c.K] {
 				for i, v := range shard {
 					want[i] ^= times(v, inverse[r^col])
@@ -316,7 +316,7 @@ func FuzzParseRecord(f *testing.F) {
 	}
 	f.Fuzz(func(t *testing.T, b []byte) {
 		ParseRecord(b)
-		b = append(b, zeros[:]...)[:RecordSize]
+		b = append(b, zeros[:]...)[:recordSize]
 		r, err := ParseRecord(b)
 		if err != nil {
 			return
@@ -334,13 +334,13 @@ func FuzzParseRecord(f *testing.F) {
 
 // FuzzUnpack: whatever a shard holds, a block is decoded within its own 4 KiB.
 func FuzzUnpack(f *testing.F) {
-	r, shards := encode(f, Code{1, 0}, Zstd, sampleBlocks(2)[BlockSize:])
+	r, shards := encode(f, Code{1, 0}, Zstd, sampleBlocks(2)[blockSize:])
 	f.Add(shards[0][:r.Lengths[0]])
-	f.Add(NewPacker(Zstd).zstd.EncodeAll(make([]byte, 2*BlockSize), nil))
+	f.Add(newPacker(Zstd).zstd.EncodeAll(make([]byte, 2*blockSize), nil))
 	f.Fuzz(func(t *testing.T, packed []byte) {
-		dst := bytes.Repeat([]byte{7}, 2*BlockSize)
-		unpackBlock(packed[:min(len(packed), BlockSize)], dst[:BlockSize])
-		if bytes.Count(dst[BlockSize:], []byte{7}) != BlockSize {
+		dst := bytes.Repeat([]byte{7}, 2*blockSize)
+		unpackBlock(packed[:min(len(packed), blockSize)], dst[:blockSize])
+		if bytes.Count(dst[blockSize:], []byte{7}) != blockSize {
 			t.Fatal("the next block was overwritten")
 		}
 	})

@@ -16,8 +16,8 @@ import (
 	"github.com/sheepdog-go/sheepdog/cluster/state"
 )
 
-// CredentialPrefix begins the names of the systemd credentials that are keys.
-const CredentialPrefix = "sheep-key"
+// credentialPrefix begins the names of the systemd credentials that are keys.
+const credentialPrefix = "sheep-key"
 
 // Source says where keys come from. The first field that is set counts. A Source reads its keys
 // anew for each encrypted disk, and never for a plain one.
@@ -35,7 +35,7 @@ func (s Source) String() string {
 	case s.Command != "":
 		return "the key command"
 	}
-	return filepath.Join(s.Credentials, CredentialPrefix+"*")
+	return filepath.Join(s.Credentials, credentialPrefix+"*")
 }
 
 // Unlock implements client.Keys.
@@ -132,7 +132,7 @@ func (s Source) read(ctx context.Context, disk, fingerprint string) ([]*Key, err
 	case s.Command != "":
 		k, err = run(ctx, s.Command, disk, fingerprint)
 	default:
-		return readDir(ctx, s.Credentials, CredentialPrefix)
+		return readDir(ctx, s.Credentials, credentialPrefix)
 	}
 	if err != nil {
 		return nil, err

@@ -30,15 +30,15 @@ type Disk struct {
 	Close func()
 }
 
-// Unreadable is the error for an object of which only some blocks could be read. The data of the
+// unreadable is the error for an object of which only some blocks could be read. The data of the
 // others comes with it.
-type Unreadable struct {
+type unreadable struct {
 	Blocks []bool // true: it is unreadable
 	Err    error
 }
 
-func (e *Unreadable) Error() string { return e.Err.Error() }
-func (e *Unreadable) Unwrap() error { return ErrDamaged }
+func (e *unreadable) Error() string { return e.Err.Error() }
+func (e *unreadable) Unwrap() error { return ErrDamaged }
 
 // watchedDisk is one opening of a Disk. It returns no data unless the disk, examined after that
 // data was read, still has the fingerprint of the beginning (F4).
@@ -107,7 +107,7 @@ func (w *watchedDisk) read(ctx context.Context, object uint32) ([]byte, error) {
 
 // salvage reads all blocks of an object that can be read.
 func (w *watchedDisk) salvage(ctx context.Context, p []byte, begin uint64) error {
-	lost, off := &Unreadable{Blocks: make([]bool, blocksPerObject)}, begin
+	lost, off := &unreadable{Blocks: make([]bool, blocksPerObject)}, begin
 	try := func(p []byte, tries int) (err error) {
 		for err = syscall.EIO; tries > 0 && errors.Is(err, syscall.EIO); tries-- {
 			if err = w.disk.ReadAt(ctx, p, off); errors.Is(err, syscall.EIO) {

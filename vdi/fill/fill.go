@@ -57,7 +57,7 @@ type Source struct {
 	// Data are the objects that may differ from the layer's parent, or from zeros if it has none.
 	Data state.Ranges
 	// Read returns the client.ObjectSize bytes of an object. It keeps no reference to them.
-	// They also come with the error Unreadable.
+	// They also come with the error unreadable.
 	Read func(ctx context.Context, object uint32) ([]byte, error)
 	// Changes is nil unless the layer is a clone. It is like Read, but leaves out the blocks that
 	// are the parent's.

@@ -162,7 +162,7 @@ func compareObject(ctx context.Context, d *client.Disk, src *Source, object uint
 		}
 	}
 	data, err := src.Read(ctx, object)
-	partly, salvaged := errors.AsType[*Unreadable](err)
+	partly, salvaged := errors.AsType[*unreadable](err)
 	if err != nil && !salvaged {
 		return err
 	}

@@ -114,7 +114,7 @@ func (j *job) fillInTurn(r *round, object uint32) {
 	}
 	if err == nil && (j.layer.Parent != 0 || !allZeros(data)) { // otherwise it reads so once it is reported
 		err = store(r.ctx, r.disk, object, data, inherited)
-	} else if partly, ok := errors.AsType[*Unreadable](err); ok {
+	} else if partly, ok := errors.AsType[*unreadable](err); ok {
 		err = storeReadable(r.ctx, r.disk, object, data, partly.Blocks, err)
 	}
 	switch j.finish(r, t, err); {
@@ -193,7 +193,7 @@ func (j *job) fillWanted(r *round, object uint32) error {
 	j.f.readUrgently(func() {
 		data, err = j.src.Read(flow.Gate(ctx, func(context.Context) error { j.noteTraffic(); return nil }), object)
 	})
-	if partly, ok := errors.AsType[*Unreadable](err); ok {
+	if partly, ok := errors.AsType[*unreadable](err); ok {
 		return storeReadable(r.ctx, r.disk, object, data, partly.Blocks, err)
 	} else if err != nil {
 		return err

@@ -9,8 +9,8 @@ import (
 	"math/bits"
 )
 
-// ErrCut says that the end of an image is missing.
-var ErrCut = errors.New("the image is cut off: download or copy it again")
+// errCut says that the end of an image is missing.
+var errCut = errors.New("the image is cut off: download or copy it again")
 
 var be, le = binary.BigEndian, binary.LittleEndian
 
@@ -65,7 +65,7 @@ type bounded struct {
 
 func (f *bounded) need(off, n uint64) {
 	if f.err == nil && (off > f.size || n > f.size-off) {
-		f.err = ErrCut
+		f.err = errCut
 	}
 }
 

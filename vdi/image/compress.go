@@ -87,8 +87,8 @@ func Compress(ctx context.Context, out io.Writer, compression string, write func
 	return err
 }
 
-// CompressFile is Compress for the content of a file.
-func CompressFile(ctx context.Context, out io.Writer, compression, file string, report func(done, size uint64)) error {
+// compressFile is Compress for the content of a file.
+func compressFile(ctx context.Context, out io.Writer, compression, file string, report func(done, size uint64)) error {
 	f, err := os.Open(file)
 	if err != nil {
 		return err
@@ -121,10 +121,10 @@ func (s strict) Read(b []byte) (int, error) {
 
 func (s strict) explain(err error) error {
 	switch {
-	case err == nil || err == io.EOF || errors.Is(err, ErrCut):
+	case err == nil || err == io.EOF || errors.Is(err, errCut):
 		return err
 	case errors.Is(err, io.ErrUnexpectedEOF):
-		return ErrCut
+		return errCut
 	}
 	return fmt.Errorf("read its %s data: %w", s.layer, err)
 }

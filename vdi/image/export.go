@@ -66,14 +66,14 @@ func (s *Source) fillFile(ctx context.Context, f *os.File, format, compression s
 	case format == Raw:
 		return Compress(ctx, f, compression, func(w io.Writer) error { return s.WriteRange(ctx, w, 0, s.Size, report.as("exporting")) })
 	case compression == "":
-		return s.convert(ctx, f.Name(), OutputOptions(format), report)
+		return s.convert(ctx, f.Name(), outputOptions(format), report)
 	}
 	dir, name := filepath.Split(f.Name())
 	plain := dir + cmp.Or(strings.TrimSuffix(name, filepath.Ext(name)), "image")
-	if err := s.convert(ctx, plain, OutputOptions(format), report); err != nil {
+	if err := s.convert(ctx, plain, outputOptions(format), report); err != nil {
 		return err
 	}
-	return CompressFile(ctx, f, compression, plain, func(done, size uint64) { report("compressing", done, size) })
+	return compressFile(ctx, f, compression, plain, func(done, size uint64) { report("compressing", done, size) })
 }
 
 // ToServer overwrites the beginning of an NBD server's export, and flushes it.

@@ -38,8 +38,8 @@ func driver(format string) string {
 	return format
 }
 
-// OutputOptions have qemu-img write an image of this format.
-func OutputOptions(format string) []string {
+// outputOptions have qemu-img write an image of this format.
+func outputOptions(format string) []string {
 	if format == "vhd" { // or the size is rounded to cylinders
 		return []string{"-O", driver(format), "-o", "force_size=on"}
 	}
@@ -104,8 +104,8 @@ var kinds = []kind{
 // webPage matches what servers send in place of a file.
 var webPage = regexp.MustCompile(`(?i)^(\x{feff})?\s*(<!doctype |<html|<head|<body|<\?xml|<!--|<error>|\{\s*"[\w-]+"\s*:|(\d{3}:? )?not found|version https://git-lfs)`)
 
-// HeadBytes is how much of a file Detect needs.
-const HeadBytes = 512
+// headBytes is how much of a file detect needs.
+const headBytes = 512
 
 // byContent returns the kind of a file that begins so, or nil.
 func byContent(head []byte) *kind {
@@ -125,7 +125,7 @@ func byContent(head []byte) *kind {
 // Container describes a file that begins so, such as "a qcow2 file". It returns "" for what may be
 // the bytes of a disk. readable says that an import would take the disk out of it.
 func Container(head []byte) (what string, readable bool) {
-	switch k := byContent(head[:min(len(head), HeadBytes)]); {
+	switch k := byContent(head[:min(len(head), headBytes)]); {
 	case k == nil:
 		return "", false
 	case k.refusal != "":
@@ -167,10 +167,10 @@ func unwrapped(file string) string {
 
 const rawHint = "(or use --format raw, if these are the bytes of a disk)"
 
-// Detect says what a file is that begins so: one of Formats, a compression or "tar". It is raw only
+// detect says what a file is that begins so: one of Formats, a compression or "tar". It is raw only
 // if neither its content nor its name says otherwise. A name and a content that disagree are
 // refused.
-func Detect(head []byte, file string) (string, error) {
+func detect(head []byte, file string) (string, error) {
 	k, named := byContent(head), byName(file)
 	switch {
 	case k != nil && k.refusal == "" && namedRaw(file):
@@ -219,9 +219,9 @@ const (
 	vmdkWords      = 10 << 10
 )
 
-// NamesFiles says whether an image has parts, or a backing file, in other files. Whoever made the
+// namesFiles says whether an image has parts, or a backing file, in other files. Whoever made the
 // image chose their names, and qemu-img would read whatever they are.
-func NamesFiles(r io.ReaderAt, format string) (bool, error) {
+func namesFiles(r io.ReaderAt, format string) (bool, error) {
 	head := make([]byte, vmdkDescriptor+vmdkWords)
 	n, err := r.ReadAt(head, 0)
 	if err != nil && !errors.Is(err, io.EOF) {

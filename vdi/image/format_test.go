@@ -51,10 +51,10 @@ func TestDetect(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		if format, err := Detect(b[:min(len(b), HeadBytes)], ""); format != c.format || err != nil {
+		if format, err := detect(b[:min(len(b), headBytes)], ""); format != c.format || err != nil {
 			t.Errorf("%s is %s, not %s: %v", c.file, c.format, format, err)
 		}
-		if names, err := NamesFiles(bytes.NewReader(b), c.format); names != c.names || err != nil {
+		if names, err := namesFiles(bytes.NewReader(b), c.format); names != c.names || err != nil {
 			t.Errorf("%s names other files: %v, %v", c.file, names, err)
 		}
 		size, err := Size(t.Context(), c.format, filepath.Join(".", c.file))
@@ -67,11 +67,11 @@ func TestDetect(t *testing.T) {
 // TestDetectParts: a vmdk whose header says nothing of its size has its parts listed.
 func TestDetectParts(t *testing.T) {
 	head := append([]byte("KDMV"), make([]byte, 600)...)
-	if names, err := NamesFiles(bytes.NewReader(head), "vmdk"); !names || err != nil {
+	if names, err := namesFiles(bytes.NewReader(head), "vmdk"); !names || err != nil {
 		t.Error(names, err)
 	}
 	binary.LittleEndian.PutUint64(head[12:], 2048)
-	if names, err := NamesFiles(bytes.NewReader(head), "vmdk"); names || err != nil {
+	if names, err := namesFiles(bytes.NewReader(head), "vmdk"); names || err != nil {
 		t.Error(names, err)
 	}
 }
@@ -82,12 +82,12 @@ func TestDetectNoImage(t *testing.T) {
 		{"<!DOCTYPE html>"}, {"\xef\xbb\xbf\r\n<HTML>"}, {`{"message": "gone"}`}, {"404: Not Found"},
 		{"anything", "a.qcow2"}, {"anything", "A.VMDK"}, {"anything", "a.img.gz"}, {"anything", "a.ova"}, {"anything", "a.dmg"},
 	} {
-		if format, err := Detect([]byte(c[0]), c[1]); err == nil || !strings.Contains(err.Error(), "--format raw") {
+		if format, err := detect([]byte(c[0]), c[1]); err == nil || !strings.Contains(err.Error(), "--format raw") {
 			t.Errorf("%q is %s, %v", c, format, err)
 		}
 	}
 	for _, c := range [][2]string{{}, {"QFI"}, {"\x00\x00", "a.iso"}, {"<html>\x00"}, {"LUKS\xba\xbe"}, {"anything", "a-flat.vmdk"}, {"anything", "a.gz/b"}} {
-		if format, err := Detect([]byte(c[0]), c[1]); format != Raw || err != nil {
+		if format, err := detect([]byte(c[0]), c[1]); format != Raw || err != nil {
 			t.Errorf("%q is %s, %v", c, format, err)
 		}
 	}
@@ -114,10 +114,10 @@ func TestFollow(t *testing.T) {
 
 func TestWithoutQEMU(t *testing.T) {
 	t.Setenv("PATH", t.TempDir())
-	if _, err := Size(t.Context(), "qcow2", "image"); !errors.Is(err, ErrNoQEMU) {
+	if _, err := Size(t.Context(), "qcow2", "image"); !errors.Is(err, errNoQEMU) {
 		t.Error(err)
 	}
-	if err := Convert(t.Context(), func(float64) {}, "from", "to"); !errors.Is(err, ErrNoQEMU) {
+	if err := Convert(t.Context(), func(float64) {}, "from", "to"); !errors.Is(err, errNoQEMU) {
 		t.Error(err)
 	}
 }

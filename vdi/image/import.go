@@ -70,7 +70,7 @@ func (job *Import) copy(ctx context.Context, d *staging.Disk, disk *client.Disk,
 	}
 	err = bound(ctx, func(ctx context.Context) error {
 		defer excuse(ctx, func() bool { return len(d.Client.Waits()) > 0 })() // the cluster may take any time
-		return job.image.CopyTo(ctx, uri, report.percent("", job.size))
+		return job.image.copyTo(ctx, uri, report.percent("", job.size))
 	})
 	return errors.Join(err, stop())
 }

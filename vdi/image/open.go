@@ -37,7 +37,7 @@ type Options struct {
 	Warn       func(text string) // is told what Force has accepted
 }
 
-// Image is an opened image. Its disk is read from File or Stream if one is set, or else by CopyTo.
+// Image is an opened image. Its disk is read from File or Stream if one is set, or else by copyTo.
 type Image struct {
 	Size   uint64    // of the disk; not known for a Stream
 	File   *os.File  // a raw file, at its beginning
@@ -140,8 +140,8 @@ func (im *Image) Close() {
 	}
 }
 
-// CopyTo has qemu-img write the disk to an NBD export that reads as zeros.
-func (im *Image) CopyTo(ctx context.Context, uri string, report func(percent float64)) error {
+// copyTo has qemu-img write the disk to an NBD export that reads as zeros.
+func (im *Image) copyTo(ctx context.Context, uri string, report func(percent float64)) error {
 	options := []string{"-n", "--target-is-zero", "-W", "-m", "16", "-O", Raw}
 	if im.o.Alive != nil {
 		ctx = flow.Gate(ctx, func(context.Context) error { im.o.Alive(); return nil })
@@ -149,11 +149,11 @@ func (im *Image) CopyTo(ctx context.Context, uri string, report func(percent flo
 	return convert(ctx, report, im.passed, slices.Concat(options, input(im.format, im.path), []string{uri})...)
 }
 
-// detect is Detect unless the format is given. A wrapping is then still removed. A raw disk can
+// detect is detect unless the format is given. A wrapping is then still removed. A raw disk can
 // look like anything, so it loses only a compression that the file's name states too.
 func (im *Image) detect(head []byte, name string) (string, error) {
 	if im.o.Format == "" {
-		return Detect(head, name)
+		return detect(head, name)
 	}
 	k := byContent(head)
 	wrapped := k != nil && !k.isFormat() && k.refusal == ""
@@ -173,7 +173,7 @@ func (im *Image) openFile(ctx context.Context, f *os.File) error {
 	if sequential(info) {
 		return im.unpack(ctx, pipeFrom(ctx, f, math.MaxInt64), f.Name(), 0)
 	}
-	head := make([]byte, HeadBytes)
+	head := make([]byte, headBytes)
 	n, err := f.ReadAt(head, 0)
 	if errors.Is(err, syscall.EIO) {
 		err = im.unexamined(err)
@@ -224,7 +224,7 @@ func (im *Image) examine(ctx context.Context, f *os.File) error {
 		im.File, im.Size = f, uint64(size)
 		return im.doubt(InUse(f), Shortfall(headOf(f), im.Size))
 	}
-	names, err := NamesFiles(f, im.format)
+	names, err := namesFiles(f, im.format)
 	if err != nil {
 		return err
 	}
@@ -271,7 +271,7 @@ func (im *Image) unpack(ctx context.Context, in io.Reader, name string, layers i
 		return err
 	}
 	im.head = bytes.Clone(head)
-	if im.format, err = im.detect(head[:min(len(head), HeadBytes)], name); err != nil {
+	if im.format, err = im.detect(head[:min(len(head), headBytes)], name); err != nil {
 		return err
 	}
 	switch {

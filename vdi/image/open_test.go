@@ -55,7 +55,7 @@ func diskOf(t *testing.T, file string) ([]byte, error) {
 	if err := os.WriteFile("out", make([]byte, im.Size), 0o600); err != nil {
 		t.Fatal(err)
 	}
-	if err := im.CopyTo(t.Context(), "out", func(float64) {}); err != nil {
+	if err := im.copyTo(t.Context(), "out", func(float64) {}); err != nil {
 		return nil, err
 	}
 	return os.ReadFile("out")
@@ -128,10 +128,10 @@ func TestCompress(t *testing.T) {
 	disk := workshop(t, "xz")
 	for compression := range encoders {
 		var b bytes.Buffer
-		if err := CompressFile(t.Context(), &b, compression, "disk", func(uint64, uint64) {}); err != nil {
+		if err := compressFile(t.Context(), &b, compression, "disk", func(uint64, uint64) {}); err != nil {
 			t.Fatal(err)
 		}
-		if k, _ := Detect(b.Bytes()[:HeadBytes], ""); k != compression {
+		if k, _ := detect(b.Bytes()[:headBytes], ""); k != compression {
 			t.Errorf("%s looks like %s", compression, k)
 		}
 		os.WriteFile("packed", b.Bytes(), 0o600)
@@ -160,7 +160,7 @@ func FuzzCheckComplete(f *testing.F) {
 		f.Add(seed)
 	}
 	f.Fuzz(func(t *testing.T, b []byte) {
-		Detect(b, "")
+		detect(b, "")
 		manifestDisks(b)
 		damagedMember(b)
 		neededSize(b)

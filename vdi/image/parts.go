@@ -140,7 +140,7 @@ func (im *Image) checkOwnParts(file *os.File, l layer) error {
 func atLeast(want uint64) func(*os.File, int64) error {
 	return func(_ *os.File, size int64) error {
 		if uint64(size) < want {
-			return fmt.Errorf("it has only %d of %d bytes, so %w", size, want, ErrCut)
+			return fmt.Errorf("it has only %d of %d bytes, so %w", size, want, errCut)
 		}
 		return nil
 	}

@@ -16,8 +16,8 @@ import (
 	"time"
 )
 
-// ErrNoQEMU says that qemu-img is missing.
-var ErrNoQEMU = errors.New("this takes qemu-img, which is not installed: it is in the package qemu-utils (Debian, Ubuntu) or qemu-img (Fedora, SUSE)")
+// errNoQEMU says that qemu-img is missing.
+var errNoQEMU = errors.New("this takes qemu-img, which is not installed: it is in the package qemu-utils (Debian, Ubuntu) or qemu-img (Fedora, SUSE)")
 
 // killAfter is how long qemu-img has to end when it is told to.
 const killAfter = 5 * time.Second
@@ -95,7 +95,7 @@ func run(ctx context.Context, out io.Writer, open []*os.File, args ...string) er
 	}
 	switch {
 	case errors.Is(err, exec.ErrNotFound):
-		return ErrNoQEMU
+		return errNoQEMU
 	case err == nil && !failedAtClose.Match(said.Bytes()):
 		return nil
 	case ctx.Err() != nil:

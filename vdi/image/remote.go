@@ -66,7 +66,7 @@ func (im *Image) openExport(caller context.Context) (err error) {
 	if err := im.doubt(Shortfall(head, im.Size)); err != nil || im.o.Format == Raw {
 		return err
 	}
-	k := byContent(head[:HeadBytes])
+	k := byContent(head[:headBytes])
 	if k == nil && c.size >= sector && c.readAt(ctx, tail, c.size-sector) == nil && footerOf(tail, c.size-sector) {
 		k = byName(".vhd")
 	}

@@ -121,7 +121,7 @@ func (r *round) stageApart(ctx context.Context, o manage.OfferedVDI, h *backup.H
 	if waits {
 		r.bytes.Add(j.bytes)
 	}
-	if j.err != nil && r.every > 0 && (errors.Is(j.err, ErrBusy) || errors.Is(j.err, state.ErrStale)) {
+	if j.err != nil && r.every > 0 && (errors.Is(j.err, errBusy) || errors.Is(j.err, state.ErrStale)) {
 		return x, false, nil // another service has it, or the next round repeats it
 	}
 	if j.err != nil {

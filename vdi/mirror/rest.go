@@ -34,7 +34,7 @@ func (r rest) after(res Result, both sites, every time.Duration) rest {
 // wasted reports whether a transfer has received data in vain. After a broken stream, the next one
 // continues where it ended.
 func wasted(err error, bytes int64) bool {
-	return err != nil && bytes > 0 && !backup.Broken(err) && !errors.Is(err, ErrBusy)
+	return err != nil && bytes > 0 && !backup.Broken(err) && !errors.Is(err, errBusy)
 }
 
 // nextPause doubles a pause. The first ends before the next interval.

@@ -271,7 +271,7 @@ func (r *round) stage(ctx context.Context, o manage.OfferedVDI, h *backup.Head) 
 	defer release()
 	snap, err := r.transfer(ctx, o, h, base)
 	if errors.Is(err, syscall.EBUSY) && !backup.Broken(err) {
-		return x, fmt.Errorf("%w (%v)", ErrBusy, err)
+		return x, fmt.Errorf("%w (%v)", errBusy, err)
 	}
 	if errors.Is(err, syscall.ENOSPC) && !backup.Broken(err) {
 		remedy := "free space there, or add drives"

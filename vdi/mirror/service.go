@@ -33,10 +33,10 @@ const (
 )
 
 var (
-	// ErrDiverged says that both sites have writes of their own.
-	ErrDiverged = errors.New("the sites have diverged")
-	// ErrBusy says that another service is pulling the set.
-	ErrBusy = errors.New("another `sheep mirror run` is pulling it, or was killed a moment ago")
+	// errDiverged says that both sites have writes of their own.
+	errDiverged = errors.New("the sites have diverged")
+	// errBusy says that another service is pulling the set.
+	errBusy = errors.New("another `sheep mirror run` is pulling it, or was killed a moment ago")
 )
 
 // Config says what a Service pulls, from where and to where.
@@ -358,15 +358,15 @@ func (r *round) conflict(ctx context.Context, here, there *state.MirrorSet) erro
 	if err != nil {
 		return err
 	}
-	return fmt.Errorf("%w: nothing is copied until one of them gives way with %s, which keeps its writes as snapshots", ErrDiverged, backup.Suggest("mirror yield", []string{r.name}))
+	return fmt.Errorf("%w: nothing is copied until one of them gives way with %s, which keeps its writes as snapshots", errDiverged, backup.Suggest("mirror yield", []string{r.name}))
 }
 
 // tell reports a result to this site, and to the other one if it is the sender.
 func (r *round) tell(ctx context.Context, res Result, pulled bool, every time.Duration) {
-	if ctx.Err() != nil || errors.Is(res.Err, ErrBusy) { // the other service reports
+	if ctx.Err() != nil || errors.Is(res.Err, errBusy) { // the other service reports
 		return
 	}
-	if errors.Is(res.Err, ErrDiverged) { // the maps say so
+	if errors.Is(res.Err, errDiverged) { // the maps say so
 		res.Err = nil
 	}
 	here := r.here
@@ -418,7 +418,7 @@ func transient(err error) bool {
 	if _, ok := errors.AsType[freeing](err); ok {
 		return true
 	}
-	return slices.ContainsFunc([]error{ErrBusy, syscall.EBUSY, state.ErrStale, staging.ErrReplaced, fs.ErrExist, fs.ErrNotExist},
+	return slices.ContainsFunc([]error{errBusy, syscall.EBUSY, state.ErrStale, staging.ErrReplaced, fs.ErrExist, fs.ErrNotExist},
 		func(kind error) bool { return errors.Is(err, kind) })
 }
 

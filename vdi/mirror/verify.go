@@ -124,7 +124,7 @@ func (s *Service) comparable(ctx context.Context, name string, names []string) (
 	case there == nil || there.Peer != m.Site():
 		return nil, nil, errors.New("the other site does not share this set with this one, or its user has no grant for it")
 	case set.Diverged || there.Diverged || set.Role == state.MirrorPrimary && there.Role == state.MirrorPrimary:
-		return nil, nil, fmt.Errorf("%w: first let one of them give way with %s", ErrDiverged, backup.Suggest("mirror yield", []string{name}))
+		return nil, nil, fmt.Errorf("%w: first let one of them give way with %s", errDiverged, backup.Suggest("mirror yield", []string{name}))
 	}
 	members := slices.DeleteFunc(m.Members(name), set.HasLeft)
 	if len(members) == 0 {

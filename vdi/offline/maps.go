@@ -15,8 +15,8 @@ import (
 	"github.com/sheepdog-go/sheepdog/objstore/vfs"
 )
 
-// ErrNoMap means that none of the directories has a readable cluster map.
-var ErrNoMap = errors.New("no cluster map was found")
+// errNoMap means that none of the directories has a readable cluster map.
+var errNoMap = errors.New("no cluster map was found")
 
 // source is a cluster map that a directory holds.
 type source struct {
@@ -92,7 +92,7 @@ func (v *View) chooseMap() error {
 	}
 	if len(v.maps) == 0 {
 		why := strings.Join(append(v.warnings, "name the first directory of a node, which holds epoch/raft"), "; ")
-		return fmt.Errorf("%w: %s", ErrNoMap, why)
+		return fmt.Errorf("%w: %s", errNoMap, why)
 	}
 	// A rescue raises the index by 2^32, so the first map is of the latest history.
 	slices.SortStableFunc(v.maps, func(a, b *source) int { return cmp.Compare(b.m.Index, a.m.Index) })

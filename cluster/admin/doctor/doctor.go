@@ -30,8 +30,8 @@ type Facts struct {
 
 // The checks that put a load on nodes. If they are skipped, so are their measurements.
 const (
-	Throughput = "throughput"
-	DriveSync  = "drive-sync"
+	throughput = "throughput"
+	driveSync  = "drive-sync"
 )
 
 // Backups is the check to which AddOpenBackups adds.
@@ -49,8 +49,8 @@ var checks = []check{
 	{"networks", (*examiner).networks},
 	{"mtu", (*examiner).mtu},
 	{"round-trip", (*examiner).roundTrip},
-	{Throughput, (*examiner).throughput},
-	{DriveSync, (*examiner).driveSync},
+	{throughput, (*examiner).throughput},
+	{driveSync, (*examiner).driveSync},
 	{"file-systems", (*examiner).fileSystems},
 	{"space", (*examiner).space},
 	{"open-files", (*examiner).openFiles},

@@ -50,7 +50,7 @@ func (d *Doctor) TestDrives(ctx context.Context, nodes []manage.Node) {
 func (d *Doctor) driveFault(ctx context.Context, n *manage.Node) string {
 	ctx, cancel := context.WithTimeout(ctx, driveTestWait)
 	defer cancel()
-	r := manage.DoctorRequest{Skip: []string{skipLinks, Throughput}}
+	r := manage.DoctorRequest{Skip: []string{skipLinks, throughput}}
 	var x manage.Examination
 	if n.UUID == d.Node.UUID() {
 		x = d.ExamineSelf(ctx, r)

@@ -97,12 +97,12 @@ func (d *Doctor) examine(ctx context.Context, n *manage.Node, r manage.DoctorReq
 func (d *Doctor) ExamineSelf(ctx context.Context, r manage.DoctorRequest) (x manage.Examination) {
 	if !slices.Contains(r.Skip, skipLinks) {
 		for _, addr := range d.neighbours() {
-			x.Links = append(x.Links, d.probePaths(ctx, addr, !slices.Contains(r.Skip, Throughput))...)
+			x.Links = append(x.Links, d.probePaths(ctx, addr, !slices.Contains(r.Skip, throughput))...)
 		}
 	}
 	x.Certificates = monitor.Certificates(d.Trust)
 	if d.Machine != nil {
-		d.Machine.Examine(ctx, &x, !slices.Contains(r.Skip, DriveSync))
+		d.Machine.Examine(ctx, &x, !slices.Contains(r.Skip, driveSync))
 	}
 	return x
 }

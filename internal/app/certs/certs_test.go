@@ -200,7 +200,7 @@ func TestExpired(t *testing.T) {
 	if _, err := certificates(dir, false, log); err != nil {
 		t.Error(err)
 	}
-	if cfg, err := ServerConfig(dir, false, log); err != nil || !NotAfter(cfg).Before(time.Now()) {
+	if cfg, err := serverConfig(dir, false, log); err != nil || !NotAfter(cfg).Before(time.Now()) {
 		t.Error("its end is not known", err)
 	}
 	if n := strings.Count(text.String(), "is expired"); n != 3 {

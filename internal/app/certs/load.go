@@ -10,10 +10,10 @@ import (
 	"time"
 )
 
-// ServerConfig is the TLS configuration of a server whose certificates lie in dir. verify wants a
+// serverConfig is the TLS configuration of a server whose certificates lie in dir. verify wants a
 // certificate of every client. The files are read again when they change; while what is there makes
 // no sense, what was read before counts.
-func ServerConfig(dir string, verify bool, log *slog.Logger) (*tls.Config, error) {
+func serverConfig(dir string, verify bool, log *slog.Logger) (*tls.Config, error) {
 	l, err := certificates(dir, verify, log)
 	if err != nil {
 		return nil, err
@@ -23,10 +23,10 @@ func ServerConfig(dir string, verify bool, log *slog.Logger) (*tls.Config, error
 	return outer, nil
 }
 
-// NotAfter is when the server's certificate runs out, of a configuration that ServerConfig
+// NotAfter is when the server's certificate runs out, of a configuration that serverConfig
 // returned: the one that new clients are shown.
 func NotAfter(cfg *tls.Config) time.Time {
-	now, _ := cfg.GetConfigForClient(nil) // asks no client, and never fails: see ServerConfig
+	now, _ := cfg.GetConfigForClient(nil) // asks no client, and never fails: see serverConfig
 	return now.Certificates[0].Leaf.NotAfter
 }
 

@@ -134,7 +134,7 @@ func loopback(ctx context.Context, address string) (bool, error) {
 func (s *Security) Apply(cfg nbd.Config, log *slog.Logger) (nbd.Config, error) {
 	cfg.TLSMode = s.Mode
 	if s.Mode != nbd.TLSOff && !s.OfCluster {
-		t, err := ServerConfig(s.dir, s.verify, log)
+		t, err := serverConfig(s.dir, s.verify, log)
 		if err != nil {
 			return cfg, err
 		}

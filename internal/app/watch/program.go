@@ -33,7 +33,7 @@ func (p Program) Deliver(ctx context.Context, r Report) error {
 	ctx, cancel := context.WithTimeout(ctx, p.Limit)
 	defer cancel()
 	var input bytes.Buffer
-	r.Print(&input, p.Style)
+	r.print(&input, p.Style)
 	cmd := exec.CommandContext(ctx, p.Args[0], p.Args[1:]...)
 	cmd.Stdin, cmd.Stdout, cmd.Stderr = &input, p.Stdout, p.Stderr
 	cmd.Env = append(slices.DeleteFunc(os.Environ(), withheld), "SHEEP_HEALTH_ID="+r.ID, "SHEEP_HEALTH_REASON="+string(r.Reason),

@@ -36,7 +36,7 @@ func TestNothingEndsWhileNoNodeServes(t *testing.T) {
 func TestAnEndedFindingKeepsTheNameOfItsNode(t *testing.T) {
 	before := briefsOf([]health.Finding{{Key: health.Key{Code: health.NodeDown, Subject: health.OfNode(1)}, About: "store3"}})
 	var out strings.Builder
-	newReport(Change, Observation{Serves: true}, nil, before).Print(&out, output.Text)
+	newReport(Change, Observation{Serves: true}, nil, before).print(&out, output.Text)
 	if !strings.Contains(out.String(), "node-down, store3") {
 		t.Errorf("the report is:\n%s", &out)
 	}

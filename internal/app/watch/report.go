@@ -113,8 +113,8 @@ func summaryOf(list []health.Finding) string {
 	return strings.Join(codes, ", ")
 }
 
-// Print writes the report as the program reads it.
-func (r Report) Print(w io.Writer, style output.Style) {
+// print writes the report as the program reads it.
+func (r Report) print(w io.Writer, style output.Style) {
 	switch style {
 	case output.JSON:
 		output.Value(w, r)

@@ -58,13 +58,13 @@ func (c Config) withDefaults() Config {
 // ErrPath is what a Controller's error wraps if the command may succeed on another path.
 var ErrPath = errors.New("path error")
 
-// StatusError is a command's status. It wraps ErrPath, fs.ErrPermission for a refused host, or a
+// statusError is a command's status. It wraps ErrPath, fs.ErrPermission for a refused host, or a
 // syscall.Errno.
-type StatusError uint16
+type statusError uint16
 
-func (e StatusError) Error() string { return proto.Status(e).String() + ": " + e.Unwrap().Error() }
+func (e statusError) Error() string { return proto.Status(e).String() + ": " + e.Unwrap().Error() }
 
-func (e StatusError) Unwrap() error {
+func (e statusError) Unwrap() error {
 	switch s := proto.Status(e); {
 	case s.OfPath():
 		return ErrPath

@@ -227,7 +227,7 @@ func (q *queue) complete(c proto.Completion) error {
 	if c.Status == proto.Inaccessible {
 		q.c.doubt()
 	}
-	k.done(c.Result, StatusError(c.Status))
+	k.done(c.Result, statusError(c.Status))
 	return nil
 }
 

@@ -26,9 +26,9 @@ func (c Checker) Check(ctx context.Context, a Archive, folders []*Folder) (found
 	if err != nil {
 		return found, err
 	}
-	for _, f := range WithParents(all, folders) {
+	for _, f := range withParents(all, folders) {
 		broken, err := a.Check(ctx, f.Key, c.Part, func(p *Point) {
-			if found.Bytes += p.Bytes; !f.IsParent() {
+			if found.Bytes += p.Bytes; !f.isParent() {
 				found.Backups++
 			}
 		})

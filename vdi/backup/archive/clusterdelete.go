@@ -173,7 +173,7 @@ func (s *survey) checkEvidence(ctx context.Context, cluster string, selected []*
 			return fmt.Errorf("a backup that may be another cluster's cannot be read: %w; %s", f.lost[i].err, missingRemedy(s.deleter, f.Key))
 		}
 	}
-	others := slices.DeleteFunc(slices.Clone(s.all), func(f *Folder) bool { return f.IsParent() || f.cluster() == cluster })
+	others := slices.DeleteFunc(slices.Clone(s.all), func(f *Folder) bool { return f.isParent() || f.cluster() == cluster })
 	broken, err := CheckCatalogs(ctx, s.deleter, others)
 	if len(broken) > 0 {
 		return fmt.Errorf("cannot tell which backups other clusters have continued: %w", broken[0])

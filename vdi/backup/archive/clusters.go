@@ -150,7 +150,7 @@ func ownNamesake(all []*Folder, name string, at time.Time, here string) *Folder 
 		return p.Head.Disk == name && p.Cluster() == here && !p.Head.Taken.Truncate(time.Second).After(at)
 	}
 	for _, f := range slices.Backward(all) {
-		if !f.IsParent() && (slices.ContainsFunc(f.heads, own) || f.mayHold(name)) {
+		if !f.isParent() && (slices.ContainsFunc(f.heads, own) || f.mayHold(name)) {
 			return f
 		}
 	}
@@ -181,7 +181,7 @@ func (v *Subject) original(all []*Folder) (l Link, restored bool) {
 	mirrored := v.m.MirrorOf(v.work) != nil
 	for _, f := range all {
 		for _, p := range f.heads {
-			if p.Head.Disk != v.Name || f.IsParent() {
+			if p.Head.Disk != v.Name || f.isParent() {
 				continue
 			}
 			if s := v.snapshotOf(p.Head); s != nil && s.Origin != "" {

@@ -67,14 +67,14 @@ func (c *Cluster) Folders() (list []*Folder, err error) {
 		}
 		f := &Folder{Key: w.Name, Name: w.Name}
 		id, name := backup.Original(w), w.Name
-		if f.IsParent() {
+		if f.isParent() {
 			of, _ := w.Attribute([]byte(parentAttribute))
 			id, name, _ = strings.Cut(string(of), " ")
 		}
 		for _, v := range m.Snapshots(w.Name) {
-			if v.Origin != "" && (c.sent(v) || f.IsParent()) {
+			if v.Origin != "" && (c.sent(v) || f.isParent()) {
 				p := pointOf(m, v)
-				if p.Head.Disk = name; f.IsParent() || backup.ClusterOf(id) == p.Cluster() { // the copy may have followed another
+				if p.Head.Disk = name; f.isParent() || backup.ClusterOf(id) == p.Cluster() { // the copy may have followed another
 					p.Head.VDI = id
 				}
 				if f.heads = append(f.heads, p); v.Altered != 0 {

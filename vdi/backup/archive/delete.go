@@ -23,7 +23,7 @@ func OnlyFolder(a Archive, name string) (string, error) {
 	all, err := a.Folders()
 	var keys []string
 	for _, f := range all {
-		if f.Key+"/" == name || f.Name == name && !f.IsParent() {
+		if f.Key+"/" == name || f.Name == name && !f.isParent() {
 			keys = append(keys, f.Key)
 		}
 	}
@@ -107,7 +107,7 @@ func (d *Dir) delete(ctx context.Context, key string, selected selector) (delete
 // mayDelete refuses to delete a parent that is needed, and to judge a folder if it or one of its
 // parents cannot be read.
 func mayDelete(all []*Folder, f *Folder, keep []bool) error {
-	for _, g := range WithParents(all, []*Folder{f}) {
+	for _, g := range withParents(all, []*Folder{f}) {
 		if i := slices.IndexFunc(g.lost, func(l loss) bool { return !damage(l.err) }); i >= 0 {
 			return g.lost[i].err
 		}

@@ -52,8 +52,8 @@ var (
 	ErrBusy = bucket.ErrBusy
 	// ErrFull says that a directory's file system, or a bucket, is full.
 	ErrFull = bucket.ErrFull
-	// ErrNoArchive says that a directory has no backups.
-	ErrNoArchive = fmt.Errorf("it holds no backups of `sheep backup run`: %w", fs.ErrNotExist)
+	// errNoArchive says that a directory has no backups.
+	errNoArchive = fmt.Errorf("it holds no backups of `sheep backup run`: %w", fs.ErrNotExist)
 )
 
 // Read opens a directory to look at its backups and to restore them, also while a run goes on.
@@ -61,7 +61,7 @@ func Read(path string) (*Dir, error) {
 	d := &Dir{path: path}
 	disks, err := d.Disks()
 	if marks, _ := d.readMarks(); err == nil && len(disks)+len(marks) == 0 {
-		err = fmt.Errorf("%s: %w", path, ErrNoArchive)
+		err = fmt.Errorf("%s: %w", path, errNoArchive)
 	}
 	return d, err
 }

@@ -156,13 +156,13 @@ func (d *Dir) Find(name string) ([]*Folder, error) { return Find(d, name) }
 
 func called(all []*Folder, name string) []*Folder {
 	return slices.DeleteFunc(slices.Clone(all), func(f *Folder) bool {
-		return f.IsParent() || name != "" && f.Name != name && f.Key+"/" != name && !f.mayHold(name)
+		return f.isParent() || name != "" && f.Name != name && f.Key+"/" != name && !f.mayHold(name)
 	})
 }
 
 func formerly(all []*Folder, name string) []*Folder {
 	return slices.DeleteFunc(slices.Clone(all), func(f *Folder) bool {
-		return f.IsParent() || !slices.ContainsFunc(f.heads, func(p *Point) bool { return p.Head.Disk == name })
+		return f.isParent() || !slices.ContainsFunc(f.heads, func(p *Point) bool { return p.Head.Disk == name })
 	})
 }
 
@@ -170,8 +170,8 @@ func formerly(all []*Folder, name string) []*Folder {
 // has. folders are in the order of Folders.
 func Current(folders []*Folder) (list []*Folder) {
 	for i, f := range folders {
-		namesake := func(g *Folder) bool { return g.Name == f.Name && g.cluster() == f.cluster() && !g.IsParent() }
-		if !f.IsParent() && !slices.ContainsFunc(folders[i+1:], namesake) {
+		namesake := func(g *Folder) bool { return g.Name == f.Name && g.cluster() == f.cluster() && !g.isParent() }
+		if !f.isParent() && !slices.ContainsFunc(folders[i+1:], namesake) {
 			list = append(list, f)
 		}
 	}

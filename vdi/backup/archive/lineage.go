@@ -26,9 +26,9 @@ func isParentKey(key string) bool {
 	return strings.HasPrefix(key, parentPrefix) && len(key) == len(parentPrefix)+digestDigits
 }
 
-// IsParent reports whether the folder holds a snapshot that clones share, rather than the backups
+// isParent reports whether the folder holds a snapshot that clones share, rather than the backups
 // of a VDI.
-func (f *Folder) IsParent() bool { return isParentKey(f.Key) }
+func (f *Folder) isParent() bool { return isParentKey(f.Key) }
 
 // Link is a point and its folder.
 type Link struct {
@@ -40,7 +40,7 @@ type Link struct {
 func parentsByOrigin(all []*Folder) map[string]Link {
 	parents := map[string]Link{}
 	for _, f := range all {
-		if n := len(f.Points); n > 0 && f.IsParent() {
+		if n := len(f.Points); n > 0 && f.isParent() {
 			parents[f.Points[n-1].Head.Origin] = Link{f, f.Points[n-1]}
 		}
 	}
@@ -68,11 +68,11 @@ func lineage(parents map[string]Link, l Link) ([]Link, error) {
 	return list, nil
 }
 
-// WithParents returns some folders, preceded by those of the parents that they build on.
-func WithParents(all, some []*Folder) []*Folder {
+// withParents returns some folders, preceded by those of the parents that they build on.
+func withParents(all, some []*Folder) []*Folder {
 	parents := map[string]*Folder{}
 	for _, f := range all {
-		if f.IsParent() {
+		if f.isParent() {
 			parents[f.Key] = f
 		}
 	}

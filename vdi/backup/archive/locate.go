@@ -62,7 +62,7 @@ func match(folders []*Folder, vdis []*Subject) map[*Subject]*Folder {
 	owned, taken := map[*Subject]*Folder{}, map[*Folder]bool{}
 	byIdentity, byOrigin := map[string][]*Folder{}, map[string][]*Folder{}
 	for _, f := range slices.Backward(folders) {
-		if h := f.latest(); h != nil && !f.IsParent() {
+		if h := f.latest(); h != nil && !f.isParent() {
 			byIdentity[h.VDI], byOrigin[h.Origin] = append(byIdentity[h.VDI], f), append(byOrigin[h.Origin], f)
 		}
 	}
@@ -92,7 +92,7 @@ func match(folders []*Folder, vdis []*Subject) map[*Subject]*Folder {
 		}
 	}
 	for _, f := range slices.Backward(folders) { // a VDI takes its folder back after a drill
-		if len(vdis) == 0 || f.IsParent() {
+		if len(vdis) == 0 || f.isParent() {
 			continue
 		}
 		if h := f.forkedFrom(backup.ClusterOf(vdis[0].m.Cluster)); h != nil {

@@ -99,7 +99,7 @@ func (n *Now) find(layer *state.VDI) (Link, error) {
 			}
 		}
 		if len(found) > 0 { // a parent may be a VDI's own backup too
-			own := slices.IndexFunc(found, func(l Link) bool { return !l.Folder.IsParent() })
+			own := slices.IndexFunc(found, func(l Link) bool { return !l.Folder.isParent() })
 			return found[max(own, 0)], nil
 		}
 	}

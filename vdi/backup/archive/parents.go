@@ -113,11 +113,11 @@ func unusedParents(to Target, here string, folders []*Folder, wanted map[string]
 		if f.partial || slices.ContainsFunc(f.lost, func(l loss) bool { return l.point == nil }) {
 			return nil // a backup that cannot be read right now may need any of them
 		}
-		if !f.IsParent() || keys[f.Key] || slices.ContainsFunc(f.heads, held) {
+		if !f.isParent() || keys[f.Key] || slices.ContainsFunc(f.heads, held) {
 			users = append(users, f)
 		}
 	}
-	for _, f := range WithParents(folders, users) {
+	for _, f := range withParents(folders, users) {
 		keys[f.Key] = true
 	}
 	_, locked := to.(*Dir) // elsewhere another cluster may be about to use its parent

@@ -128,7 +128,7 @@ func reread(a Source, links []Link) (now []Link, err error) {
 		h := l.Point.Head
 		same := func(p *Point) bool { return p.Head.Origin == h.Origin && p.Head.Taken.Equal(h.Taken) }
 		i := slices.IndexFunc(all, func(f *Folder) bool {
-			return f.IsParent() == l.Folder.IsParent() && slices.ContainsFunc(f.Points, same)
+			return f.isParent() == l.Folder.isParent() && slices.ContainsFunc(f.Points, same)
 		})
 		if i < 0 {
 			return nil, missingf("the backup of %s was deleted or damaged after this command had chosen it", stamp(h.Taken))

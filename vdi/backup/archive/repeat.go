@@ -74,7 +74,7 @@ func (n *Now) admit(to *backup.Target, m *state.Map, name string, q request) (Li
 	switch newest := q.at.Equal(Latest) && pinOf(top.Fill) == ""; {
 	case q.head != nil && (q.head.Origin == h.Origin || v.snapshotOf(q.head) != nil || newest && own(q.head)):
 	case slices.ContainsFunc(fills, asPrinted) || newest && sameVDI:
-		if q.head != nil && q.at.Equal(Latest) && (!l.Folder.IsParent() || q.disk == name) && to.Warn != nil {
+		if q.head != nil && q.at.Equal(Latest) && (!l.Folder.isParent() || q.disk == name) && to.Warn != nil {
 			n.mu.Lock() // other VDIs are admitted meanwhile
 			defer n.mu.Unlock()
 			to.Warn(fmt.Sprintf("%s continues from the backup of %s, although the newest is of %s now; %s", name, stamp(restoredAsOf(m, name, h)), stamp(q.head.Taken), ToReplace(name)))

@@ -133,7 +133,7 @@ func Retired(ctx context.Context, a Notes, folders []*Folder, m *state.Map) (map
 		slices.SortStableFunc(list, func(a, b *Folder) int { return order(b.latest(), a.latest()) })
 		for _, f := range list {
 			it := &Item{Name: f.Name, head: f.latest()}
-			if e := found(it); !f.IsParent() && former(it, e) {
+			if e := found(it); !f.isParent() && former(it, e) {
 				retired[f] = true
 			} else if expects != nil {
 				retired[f] = !expects(it, e)

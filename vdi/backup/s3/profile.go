@@ -12,8 +12,8 @@ import (
 	"strings"
 )
 
-// ErrNoCredentials means that neither the environment nor a file has an access key.
-var ErrNoCredentials = errors.New("no S3 credentials: set AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY, or AWS_SHARED_CREDENTIALS_FILE")
+// errNoCredentials means that neither the environment nor a file has an access key.
+var errNoCredentials = errors.New("no S3 credentials: set AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY, or AWS_SHARED_CREDENTIALS_FILE")
 
 // FromEnvironment reads the usual AWS_* variables, and takes what they omit from the profile in the
 // credentials file and the config file. It runs no program and contacts no service. It fails if the
@@ -46,7 +46,7 @@ func FromEnvironment(getenv func(string) string) (Config, error) {
 	c.origin = &origin{getenv, c.Endpoint}
 	switch {
 	case len(p) == 0:
-		return c, ErrNoCredentials
+		return c, errNoCredentials
 	case c.AccessKey == "" || c.SecretKey == "":
 		return c, fmt.Errorf("the AWS profile %s needs aws_access_key_id and aws_secret_access_key", name)
 	}

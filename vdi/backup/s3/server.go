@@ -55,7 +55,7 @@ func newServer(bucket string, c Config) (s *server, err error) {
 		return nil, err
 	}
 	if c.AccessKey == "" || c.SecretKey == "" {
-		return nil, ErrNoCredentials
+		return nil, errNoCredentials
 	}
 	s = &server{origin: c.origin, bucket: bucket, transport: c.Transport}
 	s.credentials.Store(new(c.credentials()))

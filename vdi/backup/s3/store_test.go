@@ -124,11 +124,11 @@ func TestOnlyTheEndpointIsContacted(t *testing.T) {
 		return refusal(http.StatusForbidden, "InvalidAccessKeyId")
 	})
 	c, err := FromEnvironment(environment("HOME", t.TempDir(), "AWS_ENDPOINT_URL", mockEndpoint))
-	if !errors.Is(err, ErrNoCredentials) {
+	if !errors.Is(err, errNoCredentials) {
 		t.Errorf("no key in the environment: %v", err)
 	}
 	c.Transport = refuse
-	if _, err := New("s3://bucket", c); !errors.Is(err, ErrNoCredentials) || requests > 0 {
+	if _, err := New("s3://bucket", c); !errors.Is(err, errNoCredentials) || requests > 0 {
 		t.Errorf("a client without a key: %v, %d requests", err, requests)
 	}
 	c.AccessKey, c.SecretKey = "id", "secret"

@@ -42,9 +42,9 @@ type Outcome struct {
 
 // The values of Outcome.Status.
 const (
-	Imported = "imported"
-	Present  = "present" // an earlier run has imported it
-	Failed   = "failed"
+	imported = "imported"
+	present  = "present" // an earlier run has imported it
+	failed   = "failed"
 )
 
 // Disk copies one disk or snapshot of the source. The copy is a disk without snapshots.
@@ -67,7 +67,7 @@ func (im *Importer) Cluster(ctx context.Context) error {
 		return err
 	}
 	for _, err := range failures {
-		im.Report(Outcome{"?", Failed, err.Error()})
+		im.Report(Outcome{"?", failed, err.Error()})
 	}
 	for _, d := range c.disks() {
 		err := im.job(c, d).run(ctx)
@@ -77,7 +77,7 @@ func (im *Importer) Cluster(ctx context.Context) error {
 		if _, gone := errors.AsType[*net.OpError](err); gone || ctx.Err() != nil {
 			return fmt.Errorf("%s: %w", d.name, err)
 		}
-		im.Report(Outcome{d.name, Failed, err.Error()})
+		im.Report(Outcome{d.name, failed, err.Error()})
 		failures = append(failures, fmt.Errorf("%s: %w", d.name, err))
 	}
 	switch len(failures) {

@@ -170,7 +170,7 @@ func (j *job) remove(ctx context.Context, name string) error {
 func (j *job) snapshot(ctx context.Context, n sheepdog.Inode) error {
 	name := j.unfinished()
 	if v := copyOf(j.Client.Map().Snapshots(name), n); v != nil {
-		j.report(n, v, Present)
+		j.report(n, v, present)
 		return nil
 	}
 	base := j.base(n)
@@ -199,7 +199,7 @@ func (j *job) snapshot(ctx context.Context, n sheepdog.Inode) error {
 	if v == nil {
 		return errors.New("it was deleted here just now")
 	}
-	j.report(n, v, Imported)
+	j.report(n, v, imported)
 	return nil
 }
 
@@ -221,7 +221,7 @@ func (j *job) finish(ctx context.Context) error {
 	if j.working == nil {
 		return j.do(ctx, state.Command{DeleteVDI: &state.DeleteVDI{Name: j.name, Purge: true}})
 	}
-	j.report(*j.working, nil, Imported)
+	j.report(*j.working, nil, imported)
 	return nil
 }
 
@@ -234,7 +234,7 @@ func (j *job) compare(ctx context.Context) error {
 		if v == nil {
 			return fmt.Errorf("%w, and it lacks snapshot %d: rename it to import the VDI again; deleting it gives up what was written since", staging.ErrExists, n.Number)
 		}
-		j.report(n, v, Present)
+		j.report(n, v, present)
 	}
 	if j.working == nil || j.SnapshotsOnly {
 		return nil
@@ -244,7 +244,7 @@ func (j *job) compare(ctx context.Context) error {
 		return fmt.Errorf("%w, and it differs from the source: rename it to import the VDI again; deleting it gives up what was written since", staging.ErrExists)
 	}
 	if err == nil {
-		j.report(*j.working, nil, Present)
+		j.report(*j.working, nil, present)
 	}
 	return err
 }

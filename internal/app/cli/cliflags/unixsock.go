@@ -13,8 +13,8 @@ import (
 	"github.com/sheepdog-go/sheepdog/nbd"
 )
 
-// ErrUsage begins the text of errors in the wording of flags.
-var ErrUsage = errors.New("Invalid")
+// errUsage begins the text of errors in the wording of flags.
+var errUsage = errors.New("Invalid")
 
 // Socket are the flags of a program that listens on one.
 func Socket(prefix string) []cli.Flag {
@@ -24,25 +24,25 @@ func Socket(prefix string) []cli.Flag {
 	}
 }
 
-// SocketOptions says how the socket is made. Errors of wording wrap ErrUsage.
+// SocketOptions says how the socket is made. Errors of wording wrap errUsage.
 func SocketOptions(c *cli.Context, prefix, path string) (nbd.UnixSocket, error) {
 	u := nbd.UnixSocket{Path: path}
 	for _, name := range []string{"socket-mode", "socket-owner"} {
 		if path == "" && c.IsSet(prefix+name) {
-			return u, fmt.Errorf("%w --%s%s: there is no unix socket", ErrUsage, prefix, name)
+			return u, fmt.Errorf("%w --%s%s: there is no unix socket", errUsage, prefix, name)
 		}
 	}
 	if text := c.String(prefix + "socket-mode"); text != "" {
 		mode, err := strconv.ParseUint(text, 8, 32)
 		if err != nil || mode == 0 || mode > 0o777 {
-			return u, fmt.Errorf("%w --%ssocket-mode '%s': use an octal number such as 0660", ErrUsage, prefix, text)
+			return u, fmt.Errorf("%w --%ssocket-mode '%s': use an octal number such as 0660", errUsage, prefix, text)
 		}
 		u.Mode = fs.FileMode(mode)
 	}
 	var err error
 	if text := c.String(prefix + "socket-owner"); text != "" {
 		if u.UID, u.GID, err = parseOwner(text); err != nil {
-			return u, fmt.Errorf("%w --%ssocket-owner '%s': %w", ErrUsage, prefix, text, err)
+			return u, fmt.Errorf("%w --%ssocket-owner '%s': %w", errUsage, prefix, text, err)
 		}
 	}
 	return u, nil

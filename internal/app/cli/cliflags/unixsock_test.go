@@ -34,11 +34,11 @@ func TestFlags(t *testing.T) {
 	}
 	for _, args := range [][]string{{"--socket-mode", "999"}, {"--socket-mode", "0"}, {"--socket-mode", "4755"}, {"--socket-mode", "rw"}, {"--socket-owner", ":"},
 		{"--socket-owner", "1:"}, {"--socket-owner", "no such user"}, {"--socket-owner", "1:no such group"}, {"--socket-owner", "-5"}} {
-		if u, err := parse("s", args...); !errors.Is(err, ErrUsage) {
+		if u, err := parse("s", args...); !errors.Is(err, errUsage) {
 			t.Errorf("%v: %+v, %v", args, u, err)
 		}
 	}
-	if _, err := parse("", "--socket-mode", "0660"); !errors.Is(err, ErrUsage) {
+	if _, err := parse("", "--socket-mode", "0660"); !errors.Is(err, errUsage) {
 		t.Errorf("a mode without a socket: %v", err)
 	}
 }

@@ -14,7 +14,7 @@ func AllowUser(usage string) cli.Flag {
 	return &cli.StringFlag{Name: "allow-user", EnvVars: []string{"SHEEP_ALLOW_USER"}, Usage: usage}
 }
 
-// AllowedUsers reads that flag. Errors wrap ErrUsage.
+// AllowedUsers reads that flag. Errors wrap errUsage.
 func AllowedUsers(c *cli.Context) (users door.Users, err error) {
 	for name := range strings.SplitSeq(c.String("allow-user"), ",") {
 		if name = strings.TrimSpace(name); name == "" {
@@ -22,7 +22,7 @@ func AllowedUsers(c *cli.Context) (users door.Users, err error) {
 		}
 		uid, err := id(name, lookupUser)
 		if err != nil {
-			return nil, fmt.Errorf("%w --allow-user '%s': %w", ErrUsage, name, err)
+			return nil, fmt.Errorf("%w --allow-user '%s': %w", errUsage, name, err)
 		}
 		users = append(users, uid)
 	}

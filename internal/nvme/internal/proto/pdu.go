@@ -29,10 +29,10 @@ const (
 
 // The flags of a PDU.
 const (
-	FlagHeaderDigest = 1 << 0
-	FlagDataDigest   = 1 << 1
+	flagHeaderDigest = 1 << 0
+	flagDataDigest   = 1 << 1
 	FlagLast         = 1 << 2
-	FlagSuccess      = 1 << 3 // C2HData: no response follows
+	flagSuccess      = 1 << 3 // C2HData: no response follows
 )
 
 const (
@@ -93,7 +93,7 @@ func (t Terms) Append(b []byte, kind byte) []byte {
 func (t Terms) appendHeader(b []byte, kind, flags byte, rest []byte, n int) []byte {
 	start, end := len(b), commonLen+len(rest)
 	if t.HeaderDigest {
-		flags |= FlagHeaderDigest
+		flags |= flagHeaderDigest
 		end += digestLen
 	}
 	offset, total := 0, end
@@ -102,7 +102,7 @@ func (t Terms) appendHeader(b []byte, kind, flags byte, rest []byte, n int) []by
 		offset = (end + unit - 1) / unit * unit
 		total = offset + n
 		if t.DataDigest {
-			flags |= FlagDataDigest
+			flags |= flagDataDigest
 			total += digestLen
 		}
 	}

@@ -55,7 +55,7 @@ func (r *Reader) Next() (PDU, error) {
 		return p, &Violation{BadHeader, "an unknown type of PDU, or a wrong header length"}
 	case p.Type == H2CTerm || p.Type == C2HTerm:
 		return p, ErrTerminated
-	case r.Terms.HeaderDigest != (p.Flags&FlagHeaderDigest != 0):
+	case r.Terms.HeaderDigest != (p.Flags&flagHeaderDigest != 0):
 		return p, &Violation{BadHeader, "a header digest is not as agreed"}
 	}
 	end := length
@@ -74,7 +74,7 @@ func (r *Reader) Next() (PDU, error) {
 			n -= digestLen
 		}
 		hasData := p.Type == Capsule || p.Type == H2CData || p.Type == C2HData
-		if !hasData || offset < end || n <= 0 || n >= 1<<30 || r.Terms.DataDigest != (p.Flags&FlagDataDigest != 0) {
+		if !hasData || offset < end || n <= 0 || n >= 1<<30 || r.Terms.DataDigest != (p.Flags&flagDataDigest != 0) {
 			return p, &Violation{BadHeader, "the lengths of a PDU do not fit together"}
 		}
 		p.DataLen, end = int(n), offset
