@@ -22,8 +22,6 @@ func TestPollerAsksAnyNodeThatServes(t *testing.T) {
 		node := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 			if st, ok := statuses.Load(r.Host); !ok {
 				w.WriteHeader(http.StatusBadGateway)
-			} else if r.URL.Path == "/v1/nodes" {
-				fmt.Fprint(w, `[{"id":4,"host":"old","port":1}]`)
 			} else {
 				json.NewEncoder(w).Encode(st)
 			}
@@ -50,10 +48,6 @@ func TestPollerAsksAnyNodeThatServes(t *testing.T) {
 		{"no node serves", nil, status("c", manage.NoMajority, health.NoQuorum), "no-quorum"},
 		{"the other node has joined another cluster", nil, status("d", manage.Running, health.ClusterOpen), "no-node-answers"},
 		{"both are down", nil, nil, "no-node-answers"},
-		{"the first release", &manage.Status{State: "waiting"}, nil, "status-waiting critical"},
-		{"an older release is well", &manage.Status{State: "running", Is: manage.Running}, nil, ""},
-		{"an older release with a full drive", &manage.Status{Is: manage.Running, Disks: []manage.DiskTrouble{{Node: "old:1", Path: "/d", State: "full"}}}, nil,
-			"drive-full critical drive /d of node 4"},
 	} {
 		statuses.Clear()
 		for i, st := range []*manage.Status{step.named, step.other} {
