@@ -153,7 +153,9 @@ func (d *Device) TakeIfFreeFor(client string) {
 	if s := d.seat; s != nil && client != "" {
 		s.w.mu.Lock()
 		defer s.w.mu.Unlock()
-		if disk, u := s.u.disk, s.u.disk.users[client]; u != nil && !u.refused && !u.overtaken() && disk.writer == nil {
+		disk, u := s.u.disk, s.u.disk.users[client]
+		mayWrite := u != nil && !u.refused && !u.overtaken()
+		if mayWrite && disk.writer == nil {
 			disk.writer = u
 		}
 	}
@@ -397,7 +399,8 @@ func (s *seat) standLocked() []change {
 	disk.writer = nil
 	var next *user
 	for _, o := range disk.users {
-		if o.held != nil && !o.overtaken() && (next == nil || o.since.Before(next.since)) {
+		waits := o.held != nil && !o.overtaken()
+		if waits && (next == nil || o.since.Before(next.since)) {
 			next = o
 		}
 	}

@@ -144,7 +144,8 @@ func (d *Door) AdmitDialed(nc net.Conn) error {
 		return nil
 	}
 	uid, privileged, found := trust.Listener(nc)
-	if privileged || found && !isOwn(uid) && slices.Contains(d.Users, uid) {
+	allowed := found && !isOwn(uid) && slices.Contains(d.Users, uid)
+	if privileged || allowed {
 		return nil
 	}
 	nc.Close()

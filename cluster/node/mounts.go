@@ -34,8 +34,13 @@ func NewDirDoubt(dirs []string, needsDrive bool) string {
 // doubt says why a directory may not be the disk that somebody means: see Node.DiskDoubt.
 func (ds *disks) doubt(dir string) string {
 	s := ds.stores
-	if id, err := s.identity(dir); s.cfg.FS != nil || err == nil && id.Disk != "" || s.refuseDir(dir) != nil || s.refuseInstead(dir) != nil || s.refuseNew(dir) != nil {
-		return "" // it is a disk, or it will be refused
+	id, err := s.identity(dir)
+	isDisk := err == nil && id.Disk != ""
+	if s.cfg.FS != nil || isDisk {
+		return ""
+	}
+	if s.refuseDir(dir) != nil || s.refuseInstead(dir) != nil || s.refuseNew(dir) != nil {
+		return "" // it will be refused
 	}
 	if at := unmounted(dir); at != "" {
 		return fmt.Sprintf("Nothing is mounted at %s, although /etc/fstab names it.", at)

@@ -81,11 +81,12 @@ func (s *shell) checkInput(c *cli.Context, head []byte, r writeRange, encrypted 
 	if f, ok := s.in.(*os.File); ok {
 		doubt = image.InUse(f)
 	}
+	measured := known && size > tableBytesMax
 	switch {
 	case doubt != "":
 	case known && !r.whole && size < r.length:
 		return fmt.Errorf("stdin has only %d of %d bytes: give a smaller length, or none", size, r.length)
-	case r.isDisk() && image.Shortfall(head, r.length) != "" && !(known && size > tableBytesMax):
+	case r.isDisk() && image.Shortfall(head, r.length) != "" && !measured:
 		doubt = fmt.Sprintf("stdin begins like a disk that is larger than the VDI's %d bytes: enlarge the VDI", r.length)
 	case known:
 		doubt = r.shortfall(head, size)
@@ -160,7 +161,8 @@ func (s *shell) originalWrite(c *cli.Context, to *vdi.Stream, in io.Reader, r wr
 	bars := bars{s: s}
 	defer bars.end()
 	written, err := image.Write(c.Context, to, in, r.offset, r.length, bars.report)
-	if end := r.offset + written; err == nil && !r.whole && written < r.length {
+	if err == nil && !r.whole && written < r.length {
+		end := r.offset + written
 		// The original pads short input, but only within the object in which it ends.
 		zeros := make([]byte, min(r.length-written, objectBytes-end%objectBytes))
 		_, err = image.Write(c.Context, to, bytes.NewReader(zeros), end, uint64(len(zeros)), bars.report)

@@ -159,7 +159,8 @@ func (c *catalog) addGoTests() {
 		if racedInCI.MatchString(pkg) {
 			c.goTest("race/"+pkg, ci|gate, pkg, "")
 		} else if racedLong.MatchString(pkg) {
-			if j := c.goTest("race/"+pkg, long, pkg, ""); pkg == "cluster/simulation" {
+			j := c.goTest("race/"+pkg, long, pkg, "")
+			if pkg == "cluster/simulation" {
 				c.seeded(j, "-sim.first", 1)
 			}
 		}

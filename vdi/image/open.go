@@ -157,7 +157,8 @@ func (im *Image) detect(head []byte, name string) (string, error) {
 	}
 	k := byContent(head)
 	wrapped := k != nil && !k.isFormat() && k.refusal == ""
-	if wrapped && (im.o.Format != Raw || k == byName(name) && decoders[k.name] != nil) {
+	namedSo := wrapped && k == byName(name) && decoders[k.name] != nil
+	if wrapped && im.o.Format != Raw || namedSo {
 		return k.name, nil
 	}
 	return im.o.Format, nil
@@ -217,7 +218,8 @@ func (im *Image) examine(ctx context.Context, f *os.File) error {
 	if err != nil {
 		return err
 	}
-	if im.format == Raw && im.o.Format == "" && !namedRaw(f.Name()) && fixedVHD(f, size) {
+	guessedRaw := im.format == Raw && im.o.Format == "" && !namedRaw(f.Name())
+	if guessedRaw && fixedVHD(f, size) {
 		im.format = "vhd"
 	}
 	if im.format == Raw {

@@ -446,7 +446,8 @@ func (c *claim) fail() {
 // save writes a claim's record if that has changed. After a failure the guest is still served, and
 // tend tries again. mu is held.
 func (k *Keeper) save(c *claim) {
-	if k.store == nil || c.key.loan != nil || k.claims[c.key] != c || !c.unsaved && reflect.DeepEqual(c.Record, c.saved) {
+	stored := k.store != nil && c.key.loan == nil && k.claims[c.key] == c
+	if !stored || !c.unsaved && reflect.DeepEqual(c.Record, c.saved) {
 		return
 	}
 	err := k.store.Save(c.Record)

@@ -139,7 +139,8 @@ func (l *Loan) begin(ctx context.Context, borrower string) ([]*client.Disk, erro
 		return nil, fmt.Errorf("the VDI is not open again yet: %w", err)
 	}
 	c := k.claims[l.key]
-	if c != nil && (c.Lost != "" || c.guarded() || c.hold != nil && c.hold.Err() != nil) {
+	fenced := c != nil && (c.Lost != "" || c.guarded() || c.hold != nil && c.hold.Err() != nil)
+	if fenced {
 		return nil, errFenced
 	}
 	// A guest that reconnects gives way only to the writer.

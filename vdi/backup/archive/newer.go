@@ -110,7 +110,8 @@ func (l lacking) confirm(chosen Link, name string, at time.Time) error {
 	}
 	newest := h.Taken
 	for _, s := range l.snaps {
-		if names[homeOf(s)] && s.Frozen.After(newest) && !s.Frozen.Truncate(time.Second).After(at) && l.saved(s, h) {
+		between := s.Frozen.After(newest) && !s.Frozen.Truncate(time.Second).After(at)
+		if names[homeOf(s)] && between && l.saved(s, h) {
 			newest = s.Frozen
 		}
 	}
