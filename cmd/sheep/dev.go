@@ -5,7 +5,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"io"
 	"io/fs"
 	"log/slog"
 	"net"
@@ -144,7 +143,7 @@ func (s *shell) dev(c *cli.Context) error {
 		}
 	}
 	defer cleanup()
-	cluster, err := startDev(c.Context, o, log, s.err)
+	cluster, err := s.startDev(c.Context, o, log)
 	if err == nil {
 		s.welcome(o, keep)
 		err = cluster.wait(c.Context)
@@ -169,7 +168,7 @@ type devCluster struct {
 
 // startDev starts the nodes, formats the cluster if it is not, and makes the VDI to try. What was
 // started is in the result, also with an error.
-func startDev(ctx context.Context, o *devOptions, log *slog.Logger, notes io.Writer) (*devCluster, error) {
+func (s *shell) startDev(ctx context.Context, o *devOptions, log *slog.Logger) (*devCluster, error) {
 	cluster := &devCluster{}
 	if err := daemon.CheckFiles(o.nodes); err != nil {
 		return cluster, err
@@ -188,25 +187,33 @@ func startDev(ctx context.Context, o *devOptions, log *slog.Logger, notes io.Wri
 	var limit sync.WaitGroup
 	defer limit.Wait()
 	defer cancel(nil)
-	limit.Go(func() { cancel(awaitDevReady(ctx, cluster.nodes[0], notes)) })
+	limit.Go(func() { cancel(s.awaitDevReady(ctx, o, cluster.nodes[0])) })
 	client := manage.NewClient(net.JoinHostPort(devHost(0), strconv.Itoa(o.port)))
 	defer client.Close()
 	return cluster, prepareDev(ctx, client, o, cluster.nodes[0].Cluster() != "")
 }
 
 // awaitDevReady returns an error after devReady. The time in which the machine is busy does not
-// count, and it says so.
-func awaitDevReady(ctx context.Context, n *daemon.Node, notes io.Writer) error {
-	said := false
+// count, nor that in which an old cluster waits for a person, and it says so.
+func (s *shell) awaitDevReady(ctx context.Context, o *devOptions, n *daemon.Node) error {
+	said := map[string]bool{}
 	for left := devReady; left > 0; {
 		if err := wait.Sleep(ctx, devLook); err != nil {
 			return err
 		}
-		if s := n.Strain(); s == nil || !s.Processors {
+		var why string
+		switch strain := n.Strain(); {
+		case n.Outdated():
+			why = fmt.Sprintf("the cluster's level is too old for this release. Run `%s cluster upgrade%s` in another terminal; "+
+				"the former release then no longer opens %s", s.ownName(), o.addressFlags(), o.dir)
+		case strain != nil && strain.Processors:
+			why = "for the nodes to start, because " + machineBusy
+		default:
 			left -= devLook
-		} else if !said {
-			said = true
-			fmt.Fprintf(notes, "%sfor the nodes to start, because %s\n", waiting.Prefix, machineBusy)
+		}
+		if why != "" && !said[why] {
+			said[why] = true
+			fmt.Fprintf(s.err, "%s%s\n", waiting.Prefix, why)
 		}
 	}
 	return errors.New("the nodes did not become ready in time")
@@ -315,13 +322,7 @@ func (s *shell) welcome(o *devOptions, keep bool) {
 	s.printf("A cluster of %s is running with %d copies, in %s.\n", units.Count(o.nodes, "node", "nodes"), o.copies, where)
 	s.printf("%s\n", o.admitted())
 	s.printf("Every node exports every VDI over NBD. Try, in another terminal:\n\n")
-	sheep, at := s.ownName(), ""
-	if o.port != defaultPort {
-		at = fmt.Sprintf(" -p %d", o.port)
-	}
-	if nodes.Configured().Own != nodes.Loopback { // commands would ask the machine's true cluster
-		at += " -a " + devHost(0)
-	}
+	sheep, at := s.ownName(), o.addressFlags()
 	uri := func(i int, export string) string {
 		host := devHost(min(i, o.nodes-1))
 		if o.nbdPort != 10809 {
@@ -359,4 +360,15 @@ func (s *shell) ownName() string {
 		return filepath.Base(os.Args[0]) // found through PATH
 	}
 	return exe
+}
+
+// addressFlags direct a command to this cluster. They begin with a space, if there are any.
+func (o *devOptions) addressFlags() (flags string) {
+	if o.port != defaultPort {
+		flags = fmt.Sprintf(" -p %d", o.port)
+	}
+	if nodes.Configured().Own != nodes.Loopback { // commands would ask the machine's true cluster
+		flags += " -a " + devHost(0)
+	}
+	return flags
 }
