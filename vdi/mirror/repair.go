@@ -39,6 +39,10 @@ func (s *Service) Repair(ctx context.Context, set, name string, from state.Mirro
 	if err != nil {
 		return Repair{}, err
 	}
+	members = slices.DeleteFunc(members, func(v *state.VDI) bool { return v.Name != name })
+	if len(members) == 0 && state.IsPattern(name) {
+		return Repair{}, manage.Refuse(fs.ErrNotExist, "", "a repair takes no pattern: name one VDI of mirror set %s", set)
+	}
 	if len(members) == 0 {
 		return Repair{}, errNoCommonRound
 	}

@@ -97,6 +97,9 @@ func TestRepairOfTheStandby(t *testing.T) {
 				if _, err := a.repair("db", state.MirrorPrimary); err == nil || !strings.Contains(err.Error(), "at the other site") {
 					a.Errorf("a repair at the wrong site: %v", err)
 				}
+				if _, err := b.repair("d*", state.MirrorPrimary); err == nil || !bytes.Equal(b.contents("db"), wrong) {
+					a.Errorf("a repair of a pattern: %v", err)
+				}
 				r, err := b.repair("db", state.MirrorPrimary)
 				if b.ok(err); r.Repaired != 5*client.BlockSize || r.There.Zeros != 3*client.BlockSize || !bytes.Equal(b.contents(r.Kept), wrong) {
 					a.Errorf("the repair: %+v", r)
