@@ -40,9 +40,10 @@ func TestVDIThatGoesDuringARun(t *testing.T) {
 			{func(name string) { removeAll(s, name, true) }, skipped, skipped},
 			{func(name string) { s.do(state.Command{DeleteVDI: &state.DeleteVDI{Name: name}}) }, skipped, saved},
 			{func(name string) { removeAll(s, name, false); s.create(name, "new") }, skipped, skipped},
-			{func(name string) { s.rename(name, name+"-new") }, failed, saved},
-			{func(name string) { rollBack(s, name) }, failed, saved},
-			{func(name string) { rollBack(s, name); s.rename(name, name+"-new") }, failed, saved},
+			{func(name string) { s.rename(name, name+"-new") }, saved, saved},
+			{func(name string) { rollBack(s, name) }, saved, saved},
+			{func(name string) { rollBack(s, name); s.rename(name, name+"-new") }, saved, saved},
+			{func(name string) { s.rename(name, name+"-new"); s.create(name, "new") }, saved, saved},
 			{func(name string) { s.dropSnapshots(name) }, saved, failed},
 		} {
 			for _, early := range []bool{true, false} {
@@ -75,6 +76,9 @@ func TestVDIThatGoesDuringARun(t *testing.T) {
 				})
 				if dir.Close(); err != nil || got != want {
 					t.Errorf("%s is %s, not %s: %v", name, got, want, err)
+				}
+				if got == saved {
+					s.restores(name+"/", "b")
 				}
 				time.Sleep(1100 * time.Millisecond)
 			}

@@ -17,6 +17,7 @@ import (
 	"github.com/sheepdog-go/sheepdog/cluster/manage"
 	"github.com/sheepdog-go/sheepdog/cluster/state"
 	"github.com/sheepdog-go/sheepdog/vdi/backup/flow"
+	"github.com/sheepdog-go/sheepdog/vdi/staging"
 )
 
 const (
@@ -148,11 +149,19 @@ func fail(jobs []*job, err error) {
 func (r *Run) take(ctx context.Context, jobs []*job) error {
 	ctx, cancel := context.WithTimeout(ctx, snapshotTimeout)
 	defer cancel()
-	var names []string
-	for _, j := range jobs {
-		names = append(names, j.Name)
-	}
 	for {
+		m := staging.Newest(ctx, r.Client)
+		var names []string
+		for _, j := range jobs {
+			if v := j.current(m); v != nil {
+				names = append(names, v.Name)
+			} else {
+				j.Err = errReplaced
+			}
+		}
+		if len(names) == 0 {
+			return nil
+		}
 		tag := r.prefix() + r.locator().Place() + "-" + stamp(time.Now())
 		_, err := r.admin().Take(ctx, manage.GroupSnapshotRequest{VDIs: names, Tag: tag, Quiesce: r.oneGuest(names)})
 		if err == nil {
@@ -185,10 +194,31 @@ func (r *Run) oneGuest(names []string) bool {
 func (r *Run) assign(jobs []*job, tag string) {
 	m := r.Client.Map()
 	for _, j := range jobs {
-		if j.snap, _ = m.Lookup(j.Name, tag); j.snap == nil || j.snap.Disk != j.work.Disk && !sameCopy(m, j.work) {
+		j.snap = nil
+		if v := j.current(m); v != nil {
+			j.snap, _ = m.Lookup(v.Name, tag)
+		}
+		if j.snap == nil {
 			j.Err = errReplaced
 		}
 	}
+}
+
+// current returns the job's working VDI in a later map, under any name; nil if it is gone. Only a
+// UID finds it after a rollback.
+func (j *job) current(m *state.Map) *state.VDI {
+	if sameCopy(m, j.work) {
+		return m.Working(j.Name)
+	}
+	if v := m.Find(j.work.Ref()); v != nil || j.work.UID == "" {
+		return v
+	}
+	for _, v := range m.VDIs {
+		if v.UID == j.work.UID && v.State <= state.Closing {
+			return v
+		}
+	}
+	return nil
 }
 
 // sameCopy reports whether the VDI of this name is still the same standby. Each round of its mirror
@@ -206,7 +236,7 @@ var ErrDeleted = errors.New("it was deleted during the run")
 // deleted reports whether a later map lacks the job's VDI under any name. A rollback gives a VDI
 // another identity, but leaves it its snapshots.
 func (j *job) deleted(m *state.Map) bool {
-	if j.work == nil || m.Find(j.work.Ref()) != nil || sameCopy(m, j.work) {
+	if j.work == nil || j.current(m) != nil {
 		return false
 	}
 	rolledBack := m.Working(j.Name) != nil && m.LastRollback(j.Name) != nil
