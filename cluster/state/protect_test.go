@@ -94,3 +94,25 @@ func TestT10TheBaseOfBackupsGoesOnlyWithItsVDI(t *testing.T) {
 	asAnn(t, m, "?delete acme.a "+tag+", delete acme.a "+ownTag+", delete acme.a, delete acme.a "+tag)
 	must(t, m, byAnn(Command{DeleteVDI: &DeleteVDI{Name: "acme.a", Snapshots: m.Index}}))
 }
+
+func TestAnOperatorsSnapshotCountsWhileItsTenantProtectsIt(t *testing.T) {
+	const tag = "backup-x-0123abcd-2027-01-04T140230Z"
+	m := raisedTo12(t, withTerms(t, SetTenant{MaySet: &[]string{ProtectedSetting}, Quota: Quota{Snapshots: new(uint64(1))}}))
+	m = frozen(t, asAnn(t, m, "create acme.a"), "acme.a", tag)
+	protect := byAnn(protection("acme.a", tag, "true"))
+
+	full := asAnn(t, m, "snapshot acme.a s")
+	refused(t, full, protect, OverQuota, "a limit of 1 snapshot")
+	must(t, full, byAnn(protection("acme.a", "s", "true")))
+
+	protected, _ := must(t, m, protect)
+	asAnn(t, protected, "!snapshot acme.a s")
+	for _, c := range []Command{byAnn(protection("acme.a", tag, "false")), protection("acme.a", tag, "true")} {
+		next, _ := must(t, protected, c)
+		asAnn(t, next, "snapshot acme.a s")
+	}
+
+	over, _ := must(t, m, Command{SetTenant: &SetTenant{Tenant: "acme", Quota: Quota{Stored: new(uint64(1))}}})
+	over, _ = must(t, over, Command{RecordHoldings: &RecordHoldings{[]Measured{{Tenant: "acme", Holds: Holdings{Snapshots: 2}}}}})
+	refused(t, over, protect, OverQuota, "cannot keep more data")
+}

@@ -153,7 +153,8 @@ func forOperator(byTenant, byRule bool, tag string) bool {
 		strings.HasPrefix(tag, "backup-") && runTag.MatchString(tag))
 }
 
-// add counts v. From level 5 on, snapshots for the operator count only with their size.
+// add counts v. From level 5 on, snapshots for the operator count only with their size, unless
+// the tenant keeps them by a protection.
 func (t *tally) add(name string, v *VDI, level int) {
 	snapshot := func(byTenant, byRule bool, tag string) {
 		if level < 5 || !forOperator(byTenant, byRule, tag) {
@@ -167,7 +168,7 @@ func (t *tally) add(name string, v *VDI, level int) {
 	n := was
 	if v.SnapID != 0 {
 		n.snapshot = max(n.snapshot, v.Size)
-		snapshot(v.ByTenant, v.ByRule, v.Tag)
+		snapshot(v.ByTenant || v.OwnProtection, v.ByRule, v.Tag)
 	} else {
 		n.vdis, n.sum, n.largest = n.vdis+1, plus(n.sum, v.Size), max(n.largest, v.Size)
 	}

@@ -96,6 +96,8 @@ func (e *edit) keepsMore(c *Command) bool {
 		return slices.ContainsFunc(c.rollbacks(), func(r Rollback) bool { return r.Undo || !r.Purge && e.m.Trashes(r.Name) })
 	case c.ResizeVDI != nil:
 		return e.m.Working(c.ResizeVDI.Name).Size > e.old.Working(c.ResizeVDI.Name).Size
+	case c.SetVDI != nil && c.SetVDI.Snap != "": // it may have protected an operator's snapshot
+		return e.m.UseOf(e.tenant.Name).Snapshots > e.old.UseOf(e.tenant.Name).Snapshots
 	}
 	return c.CreateVDI != nil || c.CloneVDI != nil || c.CloseVDI != nil || c.Undelete != nil
 }
