@@ -82,3 +82,29 @@ func TestRepeatedRollbackKeepsTheUndo(t *testing.T) {
 		}
 	}
 }
+
+func TestRollbackOfSeveralIsRepeatedForAllOrNone(t *testing.T) {
+	both := func(m *Map, r Rollback) *Map {
+		var group GroupRollback
+		for _, r.Name = range []string{"a", "b"} {
+			m, _ = must(t, m, Command{PrepareRollback: &PrepareRollback{Name: r.Name}})
+			group.VDIs = append(group.VDIs, r)
+		}
+		m, res := m.Apply(m.Index+1, &Command{GroupRollback: &group}) // must takes no undo
+		if res.Code != OK {
+			t.Fatal(res.Err())
+		}
+		return m
+	}
+	first := story(t, 12, "create a", "snapshot a x", "create b", "snapshot b x")
+	once := both(first, Rollback{Snap: "x"})
+	grown, _ := must(t, once, Command{ResizeVDI: &ResizeVDI{Name: "b", Size: 2 << 20}})
+	for from, want := range map[*Map]*Map{once: first, grown: grown} {
+		undone := both(both(from, Rollback{Snap: "x"}), Rollback{Undo: true})
+		for _, name := range []string{"a", "b"} {
+			if undone.Working(name).Vid != want.Working(name).Vid {
+				t.Errorf("the undo does not return %s to its state at index %d", name, want.Index)
+			}
+		}
+	}
+}

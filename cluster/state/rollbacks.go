@@ -40,6 +40,7 @@ func (e *edit) groupRollback(c *GroupRollback) *Error {
 	if len(c.VDIs) == 0 {
 		return refuse(Invalid, "name at least one VDI")
 	}
+	repeated := e.m.repeats(c.VDIs...)
 	for i, r := range c.VDIs {
 		if slices.ContainsFunc(c.VDIs[:i], func(o Rollback) bool { return o.Name == r.Name }) {
 			return refuse(Invalid, "a rollback names %s twice", r.Name)
@@ -50,6 +51,9 @@ func (e *edit) groupRollback(c *GroupRollback) *Error {
 		}
 		if v.Prepared == 0 {
 			return refuse(Stale, "%s has changed since its rollback was prepared: try again", r.Name)
+		}
+		if repeated {
+			continue
 		}
 		if err := e.rollbackAs(&r, v.Prepared); err != nil {
 			return err.after(r.Name + ": ")

@@ -150,7 +150,28 @@ func (e *edit) cloneVDI(c *CloneVDI) *Error {
 
 // rollback is a deletion and a clone in one. The outcome is another disk: a client whose session of
 // the old one has lapsed does not get this one for it.
-func (e *edit) rollback(c *Rollback) *Error { return e.rollbackAs(c, e.index) }
+func (e *edit) rollback(c *Rollback) *Error {
+	if e.m.repeats(*c) {
+		v := e.m.Working(c.Name)
+		e.res.Vid = v.Vid
+		return e.mayRollBack(v)
+	}
+	return e.rollbackAs(c, e.index)
+}
+
+// repeats reports whether all these rollbacks have been made already. They are then skipped, because
+// their items without data could push the first ones out of the trash. Otherwise each needs an item,
+// so that an undo returns all the VDIs to the same moment.
+func (m *Map) repeats(list ...Rollback) bool {
+	for _, r := range list {
+		to, err := m.Lookup(r.Name, r.Snap)
+		toSnapshot := err == nil && !r.Undo && r.InPlace == nil
+		if !toSnapshot || !m.Working(r.Name).Equals(to) {
+			return false
+		}
+	}
+	return true
+}
 
 // rollbackAs is rollback with the map index that names the new disk and the item of the trash.
 func (e *edit) rollbackAs(c *Rollback, id uint64) *Error {
@@ -177,10 +198,6 @@ func (e *edit) rollbackAs(c *Rollback, id uint64) *Error {
 	}
 	if err := e.mayRollBack(v); err != nil {
 		return err
-	}
-	if v.Equals(to) { // an item without data could push the last rollback's out of the trash
-		e.res.Vid = v.Vid
-		return nil
 	}
 	vid := e.newVid(c.Name)
 	if vid == 0 {
