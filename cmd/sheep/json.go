@@ -83,13 +83,15 @@ func (s *shell) printMade(c *cli.Context, name, snap string) error {
 		if err != nil {
 			return err
 		}
-		rows, err := measuredRows(ctx, a, m, name, true)
-		rows = slices.DeleteFunc(rows, func(r vdiRow) bool { return !r.hasTag(snap) })
-		if err == nil && len(rows) == 0 {
-			err = errors.New("it has been renamed or deleted since")
+		usage := a.KnownUsage(ctx, m)
+		footprints := a.KnownFootprints(ctx, m, usage)
+		if footprints == nil { // that must not fail a change which was made
+			fmt.Fprintln(s.err, "Warning: not all nodes answer, so the used space is shown as 0.")
 		}
-		if err != nil {
-			return err
+		rows := vdiRows(m, usage, footprints, a.KnownHealth(ctx, name), name)
+		rows = slices.DeleteFunc(rows, func(r vdiRow) bool { return !r.hasTag(snap) })
+		if len(rows) == 0 {
+			return errors.New("it has been renamed or deleted since")
 		}
 		return output.Value(s.out, rows[len(rows)-1])
 	})

@@ -7,6 +7,10 @@ import (
 	"errors"
 	"fmt"
 	"net"
+	"net/http"
+	"net/http/httptest"
+	"net/http/httputil"
+	"net/url"
 	"os"
 	"os/exec"
 	"slices"
@@ -319,5 +323,22 @@ func TestCommandsAgreeAboutPatterns(t *testing.T) {
 		if stdout, stderr, _ := runLine(t, line); !strings.Contains(stdout+stderr, want) {
 			t.Errorf("%s: %s%s", line, stdout, stderr)
 		}
+	}
+}
+
+func TestACloneIsPrintedWhileANodeDoesNotAnswer(t *testing.T) {
+	w := startWays(t)
+	node := httputil.NewSingleHostReverseProxy(&url.URL{Scheme: "http", Host: w.addr})
+	front := httptest.NewServer(http.HandlerFunc(func(out http.ResponseWriter, r *http.Request) {
+		if r.URL.Path == "/v1/usage" {
+			http.Error(out, "get the usage of node3: connection refused", http.StatusInternalServerError)
+			return
+		}
+		node.ServeHTTP(out, r)
+	}))
+	defer front.Close()
+	stdout, stderr, exit := runLine(t, "vdi clone vm:one web --json -a "+front.Listener.Addr().String())
+	if exit != exitOK || !strings.Contains(stdout, `"name": "web"`) || !strings.Contains(stderr, "shown as 0") {
+		t.Errorf("exit %d, stdout %q, stderr %q", exit, stdout, stderr)
 	}
 }
