@@ -74,10 +74,10 @@ func (p *InPlace) add(ctx context.Context, m *state.Map, all []*Folder, v *Subje
 		return fmt.Errorf("%s: %w", v.Name, v.Err)
 	}
 	own := match(all, []*Subject{v})[v]
-	if own != nil && name == v.Name { // the archive learns of a rename only in the next run
-		name = own.Name
-	}
 	here := backup.ClusterOf(m.Cluster)
+	if own != nil && name == v.Name {
+		name = ownName(all, own, at, here)
+	}
 	links, err := chooseLinks(ctx, p.from, name, at, here, m, p.to.Warn)
 	if err != nil {
 		return err
@@ -91,6 +91,18 @@ func (p *InPlace) add(ctx context.Context, m *state.Map, all []*Folder, v *Subje
 	}
 	p.VDIs, p.Backups, p.links = append(p.VDIs, v.work), append(p.Backups, chosen), append(p.links, links)
 	return nil
+}
+
+// ownName is how Choose finds a VDI's backup. The archive learns of a rename only in the VDI's next
+// run. A later backup of a namesake in this cluster must not take the place of its own.
+func ownName(all []*Folder, own *Folder, at time.Time, here string) string {
+	f, p, _ := chooseIn(all, own.Name, at, here)
+	ofNamesake := f != nil && f != own && p.Cluster() == here
+	mine, _, lost := choose([]*Folder{own}, at, here)
+	if ofNamesake && (mine != nil || lost != nil) {
+		return own.Key + "/"
+	}
+	return own.Name
 }
 
 // checkTogether refuses backups of different moments, which would leave a guest's disks
