@@ -32,7 +32,9 @@ func TestT6StoredBytes(t *testing.T) {
 	// Each layer may take 3 MiB.
 	m = asAnn(t, m, "create acme.a, snapshot acme.a s, create acme.b, snapshot acme.a t, delete acme.b, delete acme.a t")
 	create := byAnn(Command{CreateVDI: &CreateVDI{Name: "acme.c", Size: 1 << 20}})
-	if _, res := m.Apply(m.Index+1, &create); !res.MetMeasuring() || !m.RulePauses(m.Working("acme.a")) {
+	refused(t, m, create, Busy, textMeasuring)
+	newer := raisedTo12(t, m) // results have a blocker from level 6 on
+	if _, res := newer.Apply(newer.Index+1, &create); !res.MetMeasuring() || !m.RulePauses(m.Working("acme.a")) {
 		t.Fatalf("with 12 MiB that were not measured: %v", res.Err())
 	}
 	m = asAnn(t, measured(t, m, 10<<20), "rollback acme.a s")
