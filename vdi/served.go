@@ -44,8 +44,8 @@ func (s *served) currentName(m *state.Map) string {
 	return name
 }
 
-// CheckNamesake refuses a new client of a server that was started for target, if that was renamed and
-// another VDI has its name now. The client could mean either, and a guest that boots from the
+// CheckNamesake refuses a new client of a server that was started for target, if that was renamed
+// and another VDI has its name now. The client could mean either, and a guest that boots from the
 // wrong one notices nothing.
 func (b *Backend) CheckNamesake(ctx context.Context, target string) error {
 	name, snap := SplitName(target)

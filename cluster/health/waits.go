@@ -9,8 +9,8 @@ import (
 	"github.com/sheepdog-go/sheepdog/internal/units"
 )
 
-// Waiting says what requests to one disk wait for that have waited for more than 10 s. Primaries know
-// it of the requests that they have, and nodes of those that their NBD clients sent.
+// Waiting says what requests to one disk wait for that have waited for more than 10 s. Primaries
+// know it of the requests that they have, and nodes of those that their NBD clients sent.
 type Waiting struct {
 	Node string `json:"node"`           // address of the one who says so
 	Disk string `json:"disk,omitempty"` // the VDI's name

@@ -19,8 +19,8 @@ type Levels struct {
 	Behind []Behind `json:"behind,omitempty"` // who cannot do Newest
 }
 
-// Upgrade raises the cluster's level to the newest that all its nodes and clients support. A cluster
-// below state.OldestLevel needs only a quorum, and a confirmation if nodes are absent.
+// Upgrade raises the cluster's level to the newest that all its nodes and clients support. A
+// cluster below state.OldestLevel needs only a quorum, and a confirmation if nodes are absent.
 func (c *Client) Upgrade(ctx context.Context) (Levels, error) {
 	post := func(path string) (Levels, error) {
 		ctx, cancel := context.WithTimeoutCause(ctx, proposeTimeout, &ConnError{c.addr, os.ErrDeadlineExceeded})

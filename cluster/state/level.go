@@ -36,7 +36,7 @@ func (m *Map) Level() int { return max(m.Raised, 1) }
 // used.
 func (m *Map) AtLevel(level int) bool { return m.Level() >= level }
 
-// Outdated reports that the level has to be raised before this program can serve or use the cluster.
+// Outdated reports that the level must be raised before this program can serve or use the cluster.
 func (m *Map) Outdated() bool { return m.Formatted() && m.Level() < OldestLevel }
 
 // Served reports that the cluster is formatted and not Outdated. A map that a node replays from
