@@ -14,7 +14,7 @@ func TestStateWords(t *testing.T) {
 		"down":                      {State: "down"},
 		"down (given up)":           {State: "out"},
 		"empty, can be removed":     {State: "draining", Self: alive, Removal: &state.Removal{}},
-		"draining (can be removed)": {State: "draining", Self: alive, Removal: &state.Removal{}, InSync: 1},
+		"draining (can be removed)": {State: "draining", Self: alive, Removal: &state.Removal{InSync: 1}, InSync: 1},
 		"draining (add a node before removing it)": {State: "draining", Self: alive, Removal: &state.Removal{Stalled: 1}, InSync: 1},
 		"down, draining (2 groups left)":           {State: "draining", Removal: &state.Removal{Busy: 2}},
 	} {
