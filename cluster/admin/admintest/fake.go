@@ -134,7 +134,9 @@ func (c *Cluster) apply(cmd *state.Command) state.Result {
 		cmd.Force.Leased = c.leased()
 	}
 	cmd.Time = c.clock
-	c.clock = c.clock.Add(time.Minute)
+	if cmd.RecordSpace == nil { // that comes by the real clock, so only in a slow test
+		c.clock = c.clock.Add(time.Minute)
+	}
 	if cmd.ID == "" {
 		cmd.ID = rand.Text()
 	}
