@@ -260,7 +260,11 @@ open_rescue() {
   start 1
   needs "the survivor advises the rescue" wait_until 60 eval 'on 1 cluster info | grep "sheep cluster rescue"'
   CLI_LIMIT=180 needs "it is rescued" on 1 cluster rescue -f
-  raise_level --force
+  if is_too_old; then
+    raise_level --force
+  else
+    shows "the lost nodes keep the level" eval '{ ! on 1 cluster upgrade --force; } 2>"$row/refusal" && grep "does not respond" "$row/refusal"'
+  fi
   # Until then a read would take a snapshot, for which one copy is too few.
   needs "the dead clients' sessions end" wait_until 90 omits 'at-server|at-node' on 1 vdi lock list -r
   shows "it has the VDIs with three copies" all_equal online vm vm:monday vm:tuesday clone at-server at-node
@@ -270,6 +274,7 @@ open_rescue() {
     needs "node $n is superseded" wait_until 60 condition_is "$n" superseded
     CLI_LIMIT=180 needs "it joins" on "$n" cluster rescue --join -f
   done
+  raise_level
   finish_jobs
   is_sound
 }
