@@ -165,6 +165,16 @@ func (e *Engine) LanesUsed() (n int) {
 	return n
 }
 
+// SpreadOverAllLanes has small requests use all lanes, as after reports of saturated readers.
+func (e *Engine) SpreadOverAllLanes() {
+	for range e.lanes {
+		for _, p := range e.peers.all() {
+			p.spread.Widen(e.lanes)
+		}
+		time.Sleep(100 * time.Millisecond)
+	}
+}
+
 // SmallLanesUsed is LanesUsed without those for bulk data.
 func (e *Engine) SmallLanesUsed() (n int) {
 	for _, p := range e.peers.all() {

@@ -189,6 +189,8 @@ func TestR30ManyLanes(t *testing.T) {
 					copy(want, fill(x+1))
 					eachObject(t, objects, writer(d, 0, fill(x+1)))
 				}
+				round(0)
+				w.Machine(0).Node().Engine().SpreadOverAllLanes()
 				round(1)
 				if n := w.Machine(0).Node().Engine().LanesUsed(); n < 12 {
 					t.Errorf("a node has %d connections to two others", n)
