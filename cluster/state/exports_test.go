@@ -87,6 +87,7 @@ func TestGrantHost(t *testing.T) {
 	if x := c.export(); x.UUID != first.UUID || len(x.Hosts) != 1 || !x.Hosts[0].NoAuth {
 		t.Errorf("a repeated grant in an open cluster: %+v", x)
 	}
+	c.do(Command{Raise: &Raise{Level: OldestLevel, Members: c.members()}})
 	second := c.grant("db", hostB)
 	second.GrantHost.Also = false
 	if _, r := apply(t, c.m, &second); !r.MetOtherHost() {

@@ -279,6 +279,7 @@ func TestNoRoundBeginsWhileGroupsAreUnavailable(t *testing.T) {
 
 func TestCommandsThatMeetARoundSaySo(t *testing.T) {
 	a, _ := mirrorPair(t)
+	a.must(Command{Raise: &Raise{Level: OldestLevel, Members: []Member{{0, 1}}}})
 	resize := Command{ResizeVDI: &ResizeVDI{Name: "log", Size: 1 << 30}}
 	begun := a.must(Command{CloseVDI: &CloseVDI{Name: "log"}})
 	if r := a.do(resize); r.Code != Busy || r.MetRound() {

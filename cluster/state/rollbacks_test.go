@@ -70,7 +70,7 @@ func TestMinutelySnapshotsBelongToTheirRule(t *testing.T) {
 		t.Errorf("level 4 applies the rule: %+v", r)
 	}
 
-	m, _ := must(t, story(t, 5, "create a", "snapshot a mine"), cmd)
+	m, _ := must(t, story(t, OldestLevel, "create a", "snapshot a mine"), cmd)
 	m = minutely(t, m, "a", "m1")
 	var all []VidGen
 	for _, s := range m.Snapshots("a") {
