@@ -152,7 +152,9 @@ func (s *Site) call(ctx context.Context, limit time.Duration, f func(context.Con
 // mirrors returns the site's clock and its sets.
 func (s *Site) mirrors(ctx context.Context) (list manage.Mirrors, err error) {
 	err = s.call(ctx, requestTimeout, func(ctx context.Context, c *manage.Client) (err error) {
-		if list, err = c.Mirrors(ctx); err != nil {
+		if list, err = c.Mirrors(ctx); errors.Is(err, state.ErrOutdated) {
+			return errOldSite
+		} else if err != nil {
 			return err
 		}
 		s.mu.Lock()
@@ -162,9 +164,6 @@ func (s *Site) mirrors(ctx context.Context) (list manage.Mirrors, err error) {
 		}
 		if list.Cluster != s.cluster {
 			return fmt.Errorf("%s %w", c.Addr(), errOtherCluster)
-		}
-		if list.Cluster != "" && list.Level < state.OldestLevel {
-			return errOldSite
 		}
 		return nil
 	})
