@@ -14,12 +14,18 @@ func TestPiecesThatEndTogether(t *testing.T) {
 	s := newScript(t)
 	c := s.client(t, nil)
 	d := open(t, c, "alpha")
-	s.on(func(*wire.Request) time.Duration { return never })
+	s.on(func(r *wire.Request) time.Duration {
+		if r.Kind == wire.KindVacant { // no object is, so the trim goes to each
+			return 0
+		}
+		return never
+	})
 	ended := false
 	op := &client.Op{Kind: wire.KindTrim, Len: d.Size(), Done: func(*client.Op, *wire.Batch) { ended = true }}
 	var b wire.Batch
 	d.Submit(op, &b)
 	for pieces := 0; !ended; {
+		b.End()
 		now := len(s.came())
 		if now == 0 {
 			t.Fatalf("nothing is under way, and %d objects were asked for", pieces)
