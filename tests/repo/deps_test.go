@@ -125,7 +125,7 @@ var floors = []struct {
 	{"internal/app/cli/waiting", []string{"internal/plain"}},
 	{"internal/app/daemon", []string{"cluster/access", "cluster/admin", "cluster/admin/doctor",
 		"cluster/admin/page", "cluster/admin/traffic", "cluster/aside", "cluster/audit", "cluster/beat",
-		"cluster/client", "cluster/manage", "cluster/node", "cluster/nodedir", "cluster/replica", "cluster/state",
+		"cluster/client", "cluster/manage", "cluster/monitor", "cluster/node", "cluster/nodedir", "cluster/replica", "cluster/state",
 		"cluster/trust", "cluster/wire", "internal/app/backupdir", "internal/app/bind", "internal/app/certs",
 		"internal/app/claim", "internal/app/direct", "internal/logtail", "internal/membudget", "internal/nvme",
 		"internal/version", "nbd", "objstore", "objstore/vfs", "vdi", "vdi/image", "vdi/mirror", "vdi/portal",
@@ -150,9 +150,9 @@ var floors = []struct {
 	// runs a real daemon for the examples
 	{"tests/example", []string{"internal/app/daemon", "cluster", "objstore"}},
 	// follows the agreed map, as clients do
-	{"tests/tools/whole", []string{"cluster/trust", "cluster/admin", "cluster/client", "cluster/wire", "cluster/state"}},
+	{"tests/tools/whole", []string{"cluster/trust", "cluster/manage", "cluster/client", "cluster/wire", "cluster/state"}},
 	// speaks to a node as callers without the right would
-	{"tests/tools/refused", []string{"cluster/trust", "cluster/admin", "cluster/wire", "cluster/state"}},
+	{"tests/tools/refused", []string{"cluster/trust", "cluster/manage", "cluster/wire", "cluster/state"}},
 	// knows only the packaged programs
 	{"tests/site", []string{"tests/site"}},
 	// what looks at us from outside
