@@ -159,9 +159,9 @@ func (e *edit) rollback(c *Rollback) *Error {
 	return e.rollbackAs(c, e.index)
 }
 
-// repeats reports whether all these rollbacks have been made already. They are then skipped, because
-// their items without data could push the first ones out of the trash. Otherwise each needs an item,
-// so that an undo returns all the VDIs to the same moment.
+// repeats reports whether all these rollbacks have been made already. They are then skipped,
+// because their items without data could push the first ones out of the trash. Otherwise each needs
+// an item, so that an undo returns all the VDIs to the same moment.
 func (m *Map) repeats(list ...Rollback) bool {
 	for _, r := range list {
 		to, err := m.Lookup(r.Name, r.Snap)

@@ -15,7 +15,7 @@ func TestRulesAreFoundBroken(t *testing.T) {
 		t.Fatal(err)
 	}
 	have := testNames(t)
-	row := regexp.MustCompile(`^\| ([\w-]+) \| .+ \| (.+) \|$`)
+	row := regexp.MustCompile(`^\| (\w[\w-]*) \| .+ \| (.+) \|$`)
 	name := regexp.MustCompile("`(Test[^`]+)`")
 	rules := map[string]bool{}
 	for line := range strings.Lines(string(b)) {
