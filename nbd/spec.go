@@ -136,6 +136,3 @@ const StateDirty uint64 = 1 << 0
 
 // BaseAllocation is the one metadata context that every export has.
 const BaseAllocation = "base:allocation"
-
-// defaultPort is the port that IANA gave to NBD.
-const defaultPort = 10809

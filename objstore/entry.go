@@ -81,9 +81,6 @@ type Entry struct {
 const (
 	entryFormat   = 1
 	entryHeadSize = 64
-
-	// entryHeadMax bounds what AppendHead appends.
-	entryHeadMax = entryHeadSize + 4*BlocksPerObject
 )
 
 // headSize is how much AppendHead appends.

@@ -174,12 +174,13 @@ func (d Drain) Outlook(name func(state.NodeID) string) string {
 // RemoveNode removes a node permanently, after confirmation. The cluster refuses while it needs the
 // node.
 func (m *Manager) RemoveNode(ctx context.Context, r NodeRequest) (Done, error) {
-	now, n, err := m.findNode(ctx, r.Node)
+	_, n, err := m.findNode(ctx, r.Node)
 	if err != nil {
 		return Done{}, err
 	}
 	remove := state.Command{NodeOut: &state.NodeOut{Node: n.ID, Remove: true}}
-	if now, err = m.Cluster.Map(ctx); err != nil { // findNode's map has no exports and no sessions
+	now, err := m.Cluster.Map(ctx) // findNode's map has no exports and no sessions
+	if err != nil {
 		return Done{}, err
 	}
 	if err := now.Admit(&remove); err != nil {

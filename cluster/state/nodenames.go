@@ -103,14 +103,6 @@ func (m *Map) NodeLabel(id NodeID) string {
 	return n.Addr
 }
 
-// addrLabel is NodeLabel for the node at an address. It returns other addresses unchanged.
-func (m *Map) addrLabel(addr string) string {
-	if nodes, _ := m.FindNodes(addr); len(nodes) == 1 {
-		return m.NodeLabel(nodes[0].ID)
-	}
-	return addr
-}
-
 // FindNodes returns the nodes that a number, a name or an address (HOST:PORT) stands for. Digits
 // are always a number. Names are compared without regard to case.
 func (m *Map) FindNodes(text string) (found []*Node, err error) {

@@ -42,7 +42,6 @@ type host struct {
 	kinds   map[int]kind         // by process
 	libvirt int                  // the process that libvirt lists
 	uses    map[int]platform.Use // by process
-	older   bool                 // the next server is of release 0.5
 	full    bool                 // no record can be saved
 	server  *server              // the last one
 }
