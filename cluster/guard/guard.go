@@ -106,9 +106,6 @@ func Start(argv []string, log *slog.Logger) (*Guard, error) {
 	return g, nil
 }
 
-// pid is the guardian's.
-func (g *Guard) pid() int { return g.cmd.Process.Pid }
-
 // Tell says who the daemon is now and whom to tell of its death. tags marks the peer addresses.
 func (g *Guard) Tell(m state.Member, addrs []string, tags map[string]wire.NodeTag, as *trust.Credentials) error {
 	return g.write(line{Member: m, Addrs: addrs, Tags: tags, Names: wire.Remembered(), TLS: as})

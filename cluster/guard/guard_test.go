@@ -215,3 +215,6 @@ func TestStoppedGuardianHangsNobody(t *testing.T) {
 		t.Error("the guardian stays")
 	}
 }
+
+// pid is the guardian's.
+func (g *Guard) pid() int { return g.cmd.Process.Pid }

@@ -175,18 +175,6 @@ func (m *Map) Deleted() []*VDI {
 	return list
 }
 
-// visible are the vids of a family that something living reads through, itself included (invariant
-// 10), ascending.
-func (m *Map) visible(root uint32) []uint32 {
-	var list []uint32
-	for _, v := range m.VDIs {
-		if v.Root == root && (!v.Dead() || m.living(v.Vid)) {
-			list = append(list, v.Vid)
-		}
-	}
-	return list
-}
-
 // collected notes that groups hold nothing of a deleted vid any more. When all groups have said so,
 // the vid leaves the directory (R24).
 func (e *edit) collected(c *Collected) *Error {

@@ -712,3 +712,15 @@ func TestCollectByGroup(t *testing.T) {
 		t.Errorf("%06x", res.Vid)
 	}
 }
+
+// visible are the vids of a family that something living reads through, itself included (invariant
+// 10), ascending.
+func (m *Map) visible(root uint32) []uint32 {
+	var list []uint32
+	for _, v := range m.VDIs {
+		if v.Root == root && (!v.Dead() || m.living(v.Vid)) {
+			list = append(list, v.Vid)
+		}
+	}
+	return list
+}
