@@ -73,6 +73,7 @@ type nbdClient struct {
 	nbdExport
 	conn  net.Conn
 	ended chan struct{} // closed when the connection is
+	parts sync.Mutex    // held by a write that covers a part of a block
 
 	mu      sync.Mutex // guards what follows; held while sending
 	pending map[uint64]*nbdRequest
@@ -147,10 +148,12 @@ func (c *nbdClient) readAt(ctx context.Context, p []byte, off uint64) error {
 	return err
 }
 
-// writeAt reads the blocks that p covers only in part, so no other call may write those meanwhile.
+// writeAt reads the blocks that p covers only in part. Other calls may write the rest of those.
 func (c *nbdClient) writeAt(ctx context.Context, p []byte, off uint64) error {
 	begin, blocks := c.aligned(p, off)
 	if len(blocks) != len(p) {
+		c.parts.Lock()
+		defer c.parts.Unlock()
 		if err := c.transfer(ctx, nbdCmdRead, blocks, begin); err != nil {
 			return err
 		}

@@ -69,7 +69,13 @@ func (s serverSink) WriteAt(p []byte, off int64) (int, error) {
 
 func (s serverSink) ZeroAt(off, n int64) error {
 	block := int64(s.c.blockMin)
-	for s.c.flags&nbdCanZero != 0 && off%block == 0 && n >= block {
+	if head := min(n, (block-off%block)%block); head > 0 {
+		if _, err := s.WriteAt(zeroChunk[:head], off); err != nil {
+			return err
+		}
+		off, n = off+head, n-head
+	}
+	for s.c.flags&nbdCanZero != 0 && n >= block {
 		part := min(n-n%block, punchBytesMax)
 		if err := s.c.do(s.ctx, &nbdRequest{command: nbdCmdZero, off: uint64(off), length: uint32(part)}); err != nil {
 			return err
