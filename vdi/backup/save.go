@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"io/fs"
 	"slices"
 
 	"github.com/klauspost/compress/zstd"
@@ -60,7 +61,7 @@ func openSince(ctx context.Context, s *Source, snap, base *state.VDI) (*Source, 
 		err = s.openBase(ctx, c, base.Name, number(base))
 	}
 	if err == nil && (s.changes.d.Vid() != snap.Vid || base != nil && s.base.Vid() != base.Vid) {
-		err = fmt.Errorf("%s was renamed or deleted meanwhile", snap.Name)
+		err = fmt.Errorf("%s was renamed or deleted meanwhile: %w", snap.Name, fs.ErrNotExist)
 	}
 	if err != nil {
 		return nil, errors.Join(err, s.Close(ctx))
@@ -74,7 +75,10 @@ func (s *Source) open(ctx context.Context, c *client.Client, name, snap, from st
 	}
 	m := c.Map()
 	v := m.VDI(s.changes.d.Vid())
-	if v == nil || v.State != state.Frozen {
+	if v == nil || v.State == state.Deleted {
+		return fmt.Errorf("%s was deleted meanwhile: %w", s.changes.d.Name(), fs.ErrNotExist)
+	}
+	if v.State != state.Frozen {
 		return fmt.Errorf("%s is not a snapshot", s.changes.d.Name())
 	}
 	s.Head, s.opened = HeadOf(m, v, nil), m.Index
