@@ -2,7 +2,6 @@ package state
 
 import (
 	"fmt"
-	"regexp"
 	"slices"
 	"strings"
 )
@@ -136,13 +135,13 @@ func (m *Map) exportsOf(list []*VDI) (exports []*Export) {
 }
 
 var (
-	hostNQN  = regexp.MustCompile(`^nqn\.[0-9]{4}-[0-9]{2}\.[!-~]+$`)
-	uuidText = regexp.MustCompile(`^[0-9a-f]{8}(-[0-9a-f]{4}){3}-[0-9a-f]{12}$`)
+	hostNQN  = lazyPattern(`^nqn\.[0-9]{4}-[0-9]{2}\.[!-~]+$`)
+	uuidText = lazyPattern(`^[0-9a-f]{8}(-[0-9a-f]{4}){3}-[0-9a-f]{12}$`)
 )
 
 // CheckHostNQN refuses a text that is not the name of an NVMe host.
 func CheckHostNQN(nqn string) error {
-	if len(nqn) > nqnBytesMax || !hostNQN.MatchString(nqn) {
+	if len(nqn) > nqnBytesMax || !hostNQN().MatchString(nqn) {
 		return refuse(Invalid, "Invalid host NQN %.240q: use the line in the host's /etc/nvme/hostnqn, which begins with nqn.YYYY-MM. "+
 			"and has at most %d ASCII characters", nqn, nqnBytesMax)
 	}
@@ -202,7 +201,7 @@ func (e *edit) newExport(v *VDI, uuid string) (*Export, error) {
 	}
 	users := e.m.writersAndHeir(v.Vid)
 	switch {
-	case !uuidText.MatchString(uuid) || e.m.Export(uuid) != nil:
+	case !uuidText().MatchString(uuid) || e.m.Export(uuid) != nil:
 		return nil, refuse(Invalid, "an export needs a new UUID in lower case, not %.60q", uuid)
 	case len(e.m.Exports) >= ExportsMax:
 		return nil, refuse(Invalid, "the cluster has %d exports, which is the limit", ExportsMax)
@@ -385,7 +384,7 @@ func (e *edit) keepExports() *Error {
 
 func (m *Map) checkExports() error {
 	for i, x := range m.Exports {
-		if x == nil || !uuidText.MatchString(x.UUID) || i > 0 && m.Exports[i-1].UUID >= x.UUID {
+		if x == nil || !uuidText().MatchString(x.UUID) || i > 0 && m.Exports[i-1].UUID >= x.UUID {
 			return fmt.Errorf("export %d is missing, or out of order", i)
 		}
 		if v := m.VDI(x.Vid); v == nil || v.State == Deleted || v.ExportUUID != x.UUID || len(x.Hosts) == 0 {

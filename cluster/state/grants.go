@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"fmt"
 	"maps"
-	"regexp"
 	"slices"
 	"strconv"
 	"strings"
@@ -50,7 +49,7 @@ type HostReport struct {
 	Twin           string `json:",omitempty"`
 }
 
-var hostIDText = regexp.MustCompile(`^([0-9a-f]{32})?$`)
+var hostIDText = lazyPattern(`^([0-9a-f]{32})?$`)
 
 // After is the host as it is once a portal's report is applied.
 func (h ExportHost) After(slot int, r HostReport) ExportHost {

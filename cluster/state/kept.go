@@ -36,7 +36,7 @@ func (m *Map) checkSnapshotUnkept(c *DeleteVDI) error {
 
 // baseOfBackups reports whether an operator's backup run has taken v, and will build on it.
 func (m *Map) baseOfBackups(v *VDI) bool {
-	work, ofRun := m.Working(v.Name), runTag.MatchString(v.Tag) && !v.ByTenant && v.Origin == ""
+	work, ofRun := m.Working(v.Name), runTag().MatchString(v.Tag) && !v.ByTenant && v.Origin == ""
 	return ofRun && work != nil && work.ExpectsBackup()
 }
 

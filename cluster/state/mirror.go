@@ -3,7 +3,6 @@ package state
 import (
 	"cmp"
 	"fmt"
-	"regexp"
 	"slices"
 	"strings"
 	"time"
@@ -127,13 +126,13 @@ func (s *MirrorSet) precedes(from string) bool {
 }
 
 var (
-	mirrorName = regexp.MustCompile(`^[A-Za-z0-9][A-Za-z0-9._-]{0,63}$`)
-	mirrorID   = regexp.MustCompile(`^[0-9a-f]{16}$`)
+	mirrorName = lazyPattern(`^[A-Za-z0-9][A-Za-z0-9._-]{0,63}$`)
+	mirrorID   = lazyPattern(`^[0-9a-f]{16}$`)
 )
 
 // CheckMirrorSet refuses a name that no set can have.
 func CheckMirrorSet(name string) error {
-	if !mirrorName.MatchString(name) {
+	if !mirrorName().MatchString(name) {
 		return refuse(Invalid, "Invalid mirror set %.80q: use up to 64 letters, digits and . _ -", name)
 	}
 	return nil

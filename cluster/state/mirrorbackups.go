@@ -20,7 +20,7 @@ func (m *Map) MirroredWith(v *VDI, cluster string) bool {
 // programs take the original for the backup of its copy.
 func (m *Map) admitRestore(c *RestoreVDI) error {
 	from, _, _ := strings.Cut(c.Origin, "/")
-	if v := m.Working(c.Name); runTag.MatchString(c.Tag) && m.MirroredWith(v, from) {
+	if v := m.Working(c.Name); runTag().MatchString(c.Tag) && m.MirroredWith(v, from) {
 		return refuse(Invalid, "VDI %s belongs to mirror set %s, so no backup from the set's other site is written to it", c.Name, v.Settings[MirrorSetting])
 	}
 	return nil

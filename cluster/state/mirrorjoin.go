@@ -39,7 +39,7 @@ func (m *Map) Joiners(s *MirrorSet) (names []string) {
 
 func checkJoiners(set string, list []MirrorJoiner) *Error {
 	invalid := func(j MirrorJoiner) bool {
-		return !mirrorID.MatchString(j.ID) || CheckName(j.Name) != nil || CheckTag(j.Round) != nil
+		return !mirrorID().MatchString(j.ID) || CheckName(j.Name) != nil || CheckTag(j.Round) != nil
 	}
 	if len(list) > mirrorVDIsMax || slices.ContainsFunc(list, invalid) {
 		return refuse(Invalid, "too many VDIs join mirror set %s, or one has an invalid id, name or round", set)

@@ -122,7 +122,7 @@ func (e *edit) reportPaths(c *ReportPaths) *Error {
 		if seen[r.UUID] || len(r.Fault) > faultBytesMax {
 			return refuse(Invalid, "export %.40q is reported twice, or its fault is too long", r.UUID)
 		}
-		if slices.ContainsFunc(r.News, func(n HostReport) bool { return !hostIDText.MatchString(n.ID) || len(n.Twin) > wordBytesMax }) {
+		if slices.ContainsFunc(r.News, func(n HostReport) bool { return !hostIDText().MatchString(n.ID) || len(n.Twin) > wordBytesMax }) {
 			return refuse(Invalid, "the report of export %.40q has an invalid host ID or address", r.UUID)
 		}
 		seen[r.UUID] = true

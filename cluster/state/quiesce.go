@@ -3,7 +3,6 @@ package state
 import (
 	"cmp"
 	"fmt"
-	"regexp"
 	"slices"
 	"strings"
 	"time"
@@ -25,10 +24,10 @@ import (
 const GuestSetting = "guest"
 
 // A hook gets the name as an argument, so it must not look like an option.
-var guestName = regexp.MustCompile(`^[A-Za-z0-9_][A-Za-z0-9_.+:@-]{0,127}$`)
+var guestName = lazyPattern(`^[A-Za-z0-9_][A-Za-z0-9_.+:@-]{0,127}$`)
 
 func parseGuest(value string) (string, error) {
-	if !guestName.MatchString(value) {
+	if !guestName().MatchString(value) {
 		return "", fmt.Errorf("a guest's name has up to 128 letters, digits and characters of _.+:@-, and begins with a letter or a digit: %.60q does not", value)
 	}
 	return value, nil
@@ -381,7 +380,7 @@ func OneLine(text string) string {
 // checkQuiesce refuses requests that Apply could not continue.
 func (m *Map) checkQuiesce() error {
 	for _, v := range m.VDIs {
-		if q := v.Quiesce; q != nil && (v.State > Closing || q.Step > QuiesceOver || q.Snapshot == v.Vid || !guestName.MatchString(q.Guest)) {
+		if q := v.Quiesce; q != nil && (v.State > Closing || q.Step > QuiesceOver || q.Snapshot == v.Vid || !guestName().MatchString(q.Guest)) {
 			return fmt.Errorf("VDI %06x has an invalid request to freeze guest %.60q", v.Vid, q.Guest)
 		}
 	}

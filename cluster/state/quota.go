@@ -150,7 +150,7 @@ func plus(a, b uint64) uint64 { return a + min(b, math.MaxUint64-a) }
 // a mirror takes.
 func forOperator(byTenant, byRule bool, tag string) bool {
 	return !byTenant && (byRule || strings.HasPrefix(tag, MirrorTagPrefix) || strings.HasPrefix(tag, historyTagPrefix) ||
-		strings.HasPrefix(tag, "backup-") && runTag.MatchString(tag))
+		strings.HasPrefix(tag, "backup-") && runTag().MatchString(tag))
 }
 
 // add counts v. From level 5 on, snapshots for the operator count only with their size, unless

@@ -2,7 +2,6 @@ package state
 
 import (
 	"fmt"
-	"regexp"
 	"strings"
 )
 
@@ -54,7 +53,7 @@ func (m *Map) firstOrigin(v *VDI) string {
 	if v.Origin != "" {
 		return v.Origin
 	}
-	if v.UniqueOrigin || runTag.MatchString(v.Tag) {
+	if v.UniqueOrigin || runTag().MatchString(v.Tag) {
 		return fmt.Sprintf("%s/%d/%06x", m.Cluster, v.Gen, v.Vid)
 	}
 	return fmt.Sprintf("%s/%d", m.Cluster, v.Gen)
@@ -63,7 +62,7 @@ func (m *Map) firstOrigin(v *VDI) string {
 // runTag matches the snapshots that a backup run takes of several VDIs at once. Such VDIs share
 // their Gen, so the origin includes the vid. Other snapshots from before level 3 keep the form that
 // existing backups refer to.
-var runTag = regexp.MustCompile(`^backup-.+-[0-9a-f]{8}-\d{4}-\d\d-\d\dT\d{6}Z$`)
+var runTag = lazyPattern(`^backup-.+-[0-9a-f]{8}-\d{4}-\d\d-\d\dT\d{6}Z$`)
 
 // restoreVDI gives a restored disk its name. What changed since a snapshot takes the place of the
 // working VDI, which must be as that snapshot is: whoever proposes this has looked, and Gen and

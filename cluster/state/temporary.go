@@ -2,7 +2,6 @@ package state
 
 import (
 	"crypto/rand"
-	"regexp"
 )
 
 // A temporary snapshot gives a command one moment of a VDI that is being written. The command opens
@@ -11,10 +10,10 @@ import (
 
 const temporaryTagPrefix = "temporary-copy-"
 
-var temporaryTag = regexp.MustCompile(`^` + temporaryTagPrefix + `[A-Z2-7]{26,}$`)
+var temporaryTag = lazyPattern(`^` + temporaryTagPrefix + `[A-Z2-7]{26,}$`)
 
 // NewTemporaryTag returns a unique tag for a snapshot that the cluster purges after a minute.
 func NewTemporaryTag() string { return temporaryTagPrefix + rand.Text() }
 
 // Temporary reports whether v is a snapshot with a tag of NewTemporaryTag.
-func (v *VDI) Temporary() bool { return v.State == Frozen && temporaryTag.MatchString(v.Tag) }
+func (v *VDI) Temporary() bool { return v.State == Frozen && temporaryTag().MatchString(v.Tag) }

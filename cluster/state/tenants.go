@@ -3,7 +3,6 @@ package state
 import (
 	"cmp"
 	"fmt"
-	"regexp"
 	"slices"
 	"strings"
 )
@@ -83,11 +82,11 @@ func (m *Map) usersOfTenant(tenant string) (names []string) {
 }
 
 // No name is long enough to own the VDIs that backups make for themselves (VDI.BackupHelper).
-var tenantName = regexp.MustCompile(`^[A-Za-z0-9][A-Za-z0-9_-]{0,13}$`)
+var tenantName = lazyPattern(`^[A-Za-z0-9][A-Za-z0-9_-]{0,13}$`)
 
 // CheckTenantName refuses a name that no tenant can have.
 func CheckTenantName(name string) error {
-	if !tenantName.MatchString(name) {
+	if !tenantName().MatchString(name) {
 		return refuse(Invalid, "Invalid tenant name %.80q: use up to 14 letters, digits, _ and -, and begin with a letter or a digit", name)
 	}
 	return nil

@@ -3,7 +3,6 @@ package state
 import (
 	"cmp"
 	"fmt"
-	"regexp"
 	"slices"
 	"strings"
 	"time"
@@ -44,13 +43,13 @@ func (e *edit) setPublic(c *SetPublic) *Error {
 }
 
 var (
-	userName = regexp.MustCompile(`^[A-Za-z0-9][A-Za-z0-9._@-]{0,63}$`)
-	tokenKey = regexp.MustCompile(`^[0-9a-f]{64}$`)
+	userName = lazyPattern(`^[A-Za-z0-9][A-Za-z0-9._@-]{0,63}$`)
+	tokenKey = lazyPattern(`^[0-9a-f]{64}$`)
 )
 
 // CheckUserName refuses a name that no user can have. The audit log uses the reserved ones.
 func CheckUserName(name string) error {
-	if !userName.MatchString(name) {
+	if !userName().MatchString(name) {
 		return refuse(Invalid, "Invalid user name %.80q: use up to 64 letters, digits and . _ @ -", name)
 	}
 	if slices.Contains([]string{"root", "node", "local", "nobody", "anybody"}, name) {
@@ -120,7 +119,7 @@ func (e *edit) setTokens(u *User, c *SetUser) *Error {
 	}
 	switch t := c.AddToken; {
 	case t == nil:
-	case !tokenKey.MatchString(t.Key):
+	case !tokenKey().MatchString(t.Key):
 		return refuse(Invalid, "the hash of a token's key has 64 hexadecimal digits")
 	case u.Token(t.Key) != nil:
 		return refuse(Exists, "user %s has token %s already", u.Name, t.ID())

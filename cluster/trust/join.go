@@ -10,6 +10,7 @@ import (
 	"net"
 	"regexp"
 	"strings"
+	"sync"
 	"time"
 
 	"github.com/sheepdog-go/sheepdog/cluster/state"
@@ -24,11 +25,13 @@ type Token struct {
 	secret secret
 }
 
-var tokenForm = regexp.MustCompile(`^sheep1\.([0-9a-f]{8})\.([0-9a-f]{32})@([!-~]{1,255}:[0-9]{1,5})$`)
+var tokenForm = sync.OnceValue(func() *regexp.Regexp { // it is slow to compile
+	return regexp.MustCompile(`^sheep1\.([0-9a-f]{8})\.([0-9a-f]{32})@([!-~]{1,255}:[0-9]{1,5})$`)
+})
 
 // ParseToken reads a token. Its error does not repeat the text, which may be nearly right.
 func ParseToken(text string) (Token, error) {
-	parts := tokenForm.FindStringSubmatch(strings.TrimSpace(text))
+	parts := tokenForm().FindStringSubmatch(strings.TrimSpace(text))
 	if parts == nil {
 		return Token{}, refuse(state.Invalid, "Invalid join token: use the whole sheep1.ID.SECRET@HOST:PORT that `sheep cluster token create` prints")
 	}

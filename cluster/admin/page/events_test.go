@@ -18,7 +18,7 @@ func TestOnlyOperatorsSeeWhoOrderedAnEvent(t *testing.T) {
 	o := &admin.Overview{Map: node.Map(), Log: []events.Entry{{Text: "VDI a was deleted", By: "alice"}, {Text: "User bob was created", Private: true}}}
 	for viewer, sees := range map[admin.Viewer]bool{{}: true, {User: "o", Operates: true}: true, {User: "r"}: false} {
 		var page strings.Builder
-		err := html.Execute(&page, newView(o, listing{}, viewer))
+		err := html().Execute(&page, newView(o, listing{}, viewer))
 		has := func(text string) bool { return strings.Contains(page.String(), text) }
 		if err != nil || !has("VDI a was deleted") || has("by alice") != sees || has("bob") != sees {
 			t.Errorf("%+v: %v in %s", viewer, err, &page)

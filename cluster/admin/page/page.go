@@ -16,6 +16,7 @@ import (
 	"html/template"
 	"net/http"
 	"strings"
+	"sync"
 
 	"github.com/sheepdog-go/sheepdog/cluster/admin"
 )
@@ -23,7 +24,10 @@ import (
 //go:embed *.html files
 var content embed.FS
 
-var html = template.Must(template.New("page.html").Funcs(formats).ParseFS(content, "*.html"))
+// html is parsed at its first use, so that other commands of the program start faster.
+var html = sync.OnceValue(func() *template.Template {
+	return template.Must(template.New("page.html").Funcs(formats).ParseFS(content, "*.html"))
+})
 
 // policy lets the browser load nothing but the node's own files, and run no inline script.
 const policy = "default-src 'self'; base-uri 'none'; form-action 'self'; object-src 'none'"
@@ -49,7 +53,7 @@ func Serve(w http.ResponseWriter, r *http.Request, overview func() *admin.Overvi
 		v = newView(overview(), wanted, viewer)
 	}
 	var page bytes.Buffer
-	if err := html.ExecuteTemplate(&page, name, v); err != nil {
+	if err := html().ExecuteTemplate(&page, name, v); err != nil {
 		http.Error(w, "render the status page: "+err.Error(), http.StatusInternalServerError)
 		return
 	}

@@ -115,7 +115,7 @@ func TestAllCopiesOfTwoPoolsAreInSync(t *testing.T) {
 	o := &admin.Overview{Map: m, Nodes: []manage.Node{{Self: &manage.Self{Lease: true}}}}
 	o.Status.Health = manage.Health{Groups: len(m.Groups), Full: len(m.Groups)}
 	var page strings.Builder
-	if err := html.Execute(&page, newView(o, listing{}, admin.Viewer{})); err != nil || len(m.Pools) != 2 || !strings.Contains(page.String(), "in all 8 groups") {
+	if err := html().Execute(&page, newView(o, listing{}, admin.Viewer{})); err != nil || len(m.Pools) != 2 || !strings.Contains(page.String(), "in all 8 groups") {
 		t.Error(err, len(m.Pools), page.String())
 	}
 }
@@ -170,7 +170,7 @@ func TestButtonsAndAttributesAreForOperators(t *testing.T) {
 	o := &admin.Overview{Map: cluster.Node(0).Map(), Nodes: []manage.Node{{}}}
 	for _, operates := range []bool{true, false} {
 		var page strings.Builder
-		if err := html.Execute(&page, newView(o, listing{}, admin.Viewer{Operates: operates})); err != nil || strings.Contains(page.String(), "<i>") {
+		if err := html().Execute(&page, newView(o, listing{}, admin.Viewer{Operates: operates})); err != nil || strings.Contains(page.String(), "<i>") {
 			t.Fatal(err, page.String())
 		}
 		for _, text := range []string{"data-action", `"create"`, `"delete"`, `"undelete"`, `"drain"`, "hidden-value"} {

@@ -129,8 +129,7 @@ func (l *Line) JoinSizes() {
 func visible(known []cli.Flag, commands []*cli.Command) []cli.Flag {
 	all := slices.Clip(known)
 	for _, c := range commands {
-		all = append(all, c.Flags...)
-		all = visible(all, c.Subcommands)
+		all = append(all, visible(c.Flags, c.Subcommands)...)
 	}
 	return all
 }
