@@ -113,6 +113,9 @@ func TestFamilyAfter(t *testing.T) {
 	if m, err := a.Family(ctx, ""); err != nil || len(m.VDIs) != 0 || !m.Formatted() {
 		t.Errorf("the part about nothing: %+v, %v", m, err)
 	}
+	if m, _, err := a.Brief().Find(ctx, "a", ""); err != nil || len(m.Groups) != 0 {
+		t.Errorf("the brief part about a: %+v, %v", m, err)
+	}
 	if m, err := a.Map(ctx); err != nil || len(m.VDIs) != 3 {
 		t.Errorf("the whole map: %+v, %v", m, err)
 	}

@@ -189,10 +189,14 @@ func (s *Server) getMap(_ http.ResponseWriter, r *http.Request) (any, error) {
 			return nil, err
 		}
 	}
-	if q := r.URL.Query(); q.Has("vdi") {
-		return visible(r.Context(), m.Family(q.Get("vdi"))), s.maySee(r.Context(), "getMap", q.Get("vdi"))
+	q := r.URL.Query()
+	if q.Has("vdi") {
+		m = m.Family(q.Get("vdi"))
 	}
-	return visible(r.Context(), m), nil
+	if m = visible(r.Context(), m); q.Get("brief") == "1" {
+		m = m.Brief()
+	}
+	return m, s.maySee(r.Context(), "getMap", q.Get("vdi"))
 }
 
 func (s *Server) getNode(_ http.ResponseWriter, r *http.Request) (any, error) {

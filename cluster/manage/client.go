@@ -160,24 +160,24 @@ func (c *Client) Condition(ctx context.Context) (Told, error) {
 
 // Map fetches the newest agreed map. A node that cannot know it refuses.
 func (c *Client) Map(ctx context.Context) (*state.Map, error) {
-	return served(c.getMap(ctx, "/v1/map"))
+	return served(c.getMap(ctx, nil))
 }
 
 // MapAfter fetches the map once it is newer than index; after some seconds it returns the map as it
 // is.
 func (c *Client) MapAfter(ctx context.Context, index uint64) (*state.Map, error) {
-	return c.getMap(ctx, "/v1/map?after="+strconv.FormatUint(index, 10))
+	return c.getMap(ctx, url.Values{"after": {strconv.FormatUint(index, 10)}})
 }
 
 // Family fetches the map with no other VDIs than those that a name means and their relations
 // (state.Map.Family).
 func (c *Client) Family(ctx context.Context, name string) (*state.Map, error) {
-	return served(c.getMap(ctx, "/v1/map?"+url.Values{"vdi": {name}}.Encode()))
+	return served(c.getMap(ctx, url.Values{"vdi": {name}}))
 }
 
 // FamilyAfter is Family once the map is newer than index; after some seconds as it is.
 func (c *Client) FamilyAfter(ctx context.Context, name string, index uint64) (*state.Map, error) {
-	return c.getMap(ctx, "/v1/map?"+url.Values{"vdi": {name}, "after": {strconv.FormatUint(index, 10)}}.Encode())
+	return c.getMap(ctx, url.Values{"vdi": {name}, "after": {strconv.FormatUint(index, 10)}})
 }
 
 // served refuses the newest map of an outdated cluster, which a node of an older release sends.
@@ -188,7 +188,11 @@ func served(m *state.Map, err error) (*state.Map, error) {
 	return m, err
 }
 
-func (c *Client) getMap(ctx context.Context, path string) (*state.Map, error) {
+func (c *Client) getMap(ctx context.Context, query url.Values) (*state.Map, error) {
+	path, read := (&url.URL{Path: "/v1/map", RawQuery: query.Encode()}).String(), state.ReadMap
+	if query.Has("brief") {
+		read = state.ReadBrief
+	}
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
 	silent := time.AfterFunc(mapSilenceMax, func() { cancel(fmt.Errorf("it has sent no data for %s", mapSilenceMax)) })
@@ -199,7 +203,7 @@ func (c *Client) getMap(ctx context.Context, path string) (*state.Map, error) {
 	}
 	defer r.Close()
 	from := &mapBody{Reader: r, silent: silent}
-	m, err := state.ReadMap(from)
+	m, err := read(from)
 	if from.err != nil {
 		return nil, &ConnError{c.addr, cmp.Or(context.Cause(ctx), from.err)}
 	}

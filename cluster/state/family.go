@@ -1,5 +1,10 @@
 package state
 
+import (
+	"io"
+	"slices"
+)
+
 // Family is the map with fewer VDIs: those that a name means, what deleted disks of that name left,
 // and the ancestors and descendants of all these. So a question about one disk needs no map of a
 // million. If the name means nothing, no VDI is left.
@@ -28,3 +33,18 @@ func (m *Map) Family(name string) *Map {
 	next.Exports = m.exportsOf(next.VDIs)
 	return next.indexed()
 }
+
+// Brief is the map without its two large parts that operations on VDIs do not need: the outcomes of
+// recent commands, and the groups. The groups stay while one of them has no primary, because the
+// usage that nodes report is then incomplete. Commands cannot be applied to a brief map.
+func (m *Map) Brief() *Map {
+	next := *m
+	next.Recent = recent{}
+	if !slices.ContainsFunc(m.Groups, func(g *Group) bool { return g.Primary.Node == NoNode }) {
+		next.Groups = nil
+	}
+	return &next
+}
+
+// ReadBrief is ReadMap for a map that may be brief.
+func ReadBrief(r io.Reader) (*Map, error) { return readMap(r, true) }

@@ -1,6 +1,9 @@
 package state
 
-import "testing"
+import (
+	"bytes"
+	"testing"
+)
 
 // A family has no more VDIs than an object has room for layers.
 func TestFamilyIsFull(t *testing.T) {
@@ -15,4 +18,25 @@ func TestFamilyIsFull(t *testing.T) {
 	refused(t, m, Command{CloseVDI: &CloseVDI{Name: "a", Tag: "s2"}}, Invalid, "delete snapshots")
 	refused(t, m, Command{CloneVDI: &CloneVDI{Name: "a", Snap: "s1", New: "d"}}, Invalid, "delete snapshots")
 	must(t, m, Command{CloseVDI: &CloseVDI{Name: "b", Tag: "s1"}})
+}
+
+// Only ReadBrief takes a map without groups, and a map keeps them while one has no primary.
+func TestBriefMap(t *testing.T) {
+	m, _ := cluster(t, 3, 3, 4)
+	m, _ = must(t, m, Command{ID: "1", CreateVDI: &CreateVDI{Name: "a", Size: 4 << 20}})
+	b := written(t, m.Brief())
+	if _, err := DecodeMap(b); err == nil {
+		t.Error("a brief map passes for a complete one")
+	}
+	got, err := ReadBrief(bytes.NewReader(b))
+	if err != nil {
+		t.Fatal(err)
+	}
+	if got.Working("a") == nil || len(got.Groups)+got.Recent.n > 0 {
+		t.Errorf("the brief map is %s", b)
+	}
+	m.Groups[1].Primary = Member{Node: NoNode}
+	if got, err = ReadBrief(bytes.NewReader(written(t, m.Brief()))); err != nil || len(got.Groups) != 4 {
+		t.Errorf("the groups are left out while one waits (%v)", err)
+	}
 }

@@ -99,6 +99,8 @@ type Map struct {
 	// Derived from the rest.
 	starts []int  // where each pool's groups begin in Groups, and where the last pool's end
 	dir    *index // the VDIs by vid, by name and by parent
+
+	groupless bool // ReadBrief has found no groups
 }
 
 // Epoch records who was in service from a moment on.

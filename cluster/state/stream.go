@@ -65,7 +65,9 @@ func writeVDIs(out *bufio.Writer, list []*VDI) error {
 
 // ReadMap reads what WriteMap wrote, to its end, checks that it makes sense, and derives what is
 // not written.
-func ReadMap(r io.Reader) (*Map, error) {
+func ReadMap(r io.Reader) (*Map, error) { return readMap(r, false) }
+
+func readMap(r io.Reader, mayBeBrief bool) (*Map, error) {
 	in := bufio.NewReaderSize(r, 64<<10)
 	level, err := in.ReadByte()
 	if errors.Is(err, io.EOF) {
@@ -87,6 +89,7 @@ func ReadMap(r io.Reader) (*Map, error) {
 	if m.Level() != int(level) {
 		return nil, fmt.Errorf("decode map at index %d: written at level %d, it says %d", m.Index, level, m.Level())
 	}
+	m.groupless = mayBeBrief && m.Groups == nil
 	if err := m.derive(); err != nil {
 		return nil, fmt.Errorf("decode map at index %d: %w", m.Index, err)
 	}

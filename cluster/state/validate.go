@@ -87,13 +87,16 @@ func (m *Map) checkPools() error {
 		}
 		m.starts = append(m.starts, m.starts[i]+p.PGs)
 	}
-	if n := m.starts[len(m.Pools)]; n != len(m.Groups) {
+	if n := m.starts[len(m.Pools)]; n != len(m.Groups) && !m.groupless {
 		return fmt.Errorf("%d groups, the pools have %d", len(m.Groups), n)
 	}
 	return nil
 }
 
 func (m *Map) checkGroups(last *Map) error {
+	if m.groupless {
+		return nil
+	}
 	// A valid group stays valid with the same pools, more nodes and a higher index.
 	holds := last != nil && slices.Equal(last.Pools, m.Pools) && len(last.Nodes) <= len(m.Nodes) && last.Index <= m.Index
 	for _, p := range m.Pools {

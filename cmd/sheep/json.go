@@ -79,7 +79,7 @@ func (s *shell) printMade(c *cli.Context, name, snap string) error {
 		return nil
 	}
 	err := s.askFor(c, listTimeout, func(ctx context.Context, a *manage.Client) error {
-		m, err := a.Family(ctx, name)
+		m, err := a.Cluster.Family(ctx, name)
 		if err != nil {
 			return err
 		}

@@ -4,6 +4,8 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
+	"strings"
 
 	"github.com/urfave/cli/v2"
 
@@ -20,6 +22,9 @@ func (s *shell) manage(c *cli.Context, what string, f func(ctx context.Context, 
 	}
 	client := nodes.Admin(addr)
 	defer client.Close()
+	if ignoresGroups(c) {
+		client = client.Brief()
+	}
 	defer s.waits.Await(nodeWaits(client, false))()
 	var bar *progress
 	endBar := func() {
@@ -54,4 +59,10 @@ func (s *shell) manage(c *cli.Context, what string, f func(ctx context.Context, 
 		return err
 	}
 	return wrapFailure(what, err)
+}
+
+// ignoresGroups reports whether a command is one for VDIs that reads no placement group.
+func ignoresGroups(c *cli.Context) bool {
+	path := strings.Fields(c.Command.HelpName) // sheep vdi create
+	return len(path) > 2 && path[1] == "vdi" && !slices.Contains([]string{"alter-copy", "object", "track"}, path[2])
 }

@@ -218,7 +218,7 @@ func (s *shell) listTrash(c *cli.Context, name, pattern, tag string) error {
 		return pattern != "" && !state.Selects(pattern, it.Name) || tag != "" && !slices.ContainsFunc(it.Snapshots, tagged)
 	}
 	return s.askFor(c, listTimeout, func(ctx context.Context, a *manage.Client) error {
-		m, err := a.Family(ctx, "")
+		m, err := a.Cluster.Family(ctx, "")
 		if err != nil {
 			return err
 		}

@@ -104,7 +104,7 @@ func fetchDetails(m *manage.Client, ctx context.Context, name string) (d vdiDeta
 	if d.VDI, err = m.GetVDI(ctx, manage.VDIRequest{Name: name}); err != nil {
 		return d, err
 	}
-	now, err := m.Family(ctx, name)
+	now, err := m.Cluster.Family(ctx, name)
 	if err != nil {
 		return d, err
 	}

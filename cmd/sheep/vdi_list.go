@@ -104,7 +104,7 @@ func (s *shell) listVDIs(c *cli.Context, show func(output.Style, []vdiRow) error
 	return s.askFor(c, listTimeout, func(ctx context.Context, a *manage.Client) error {
 		fetch := a.Map
 		if name != "" {
-			fetch = func(ctx context.Context) (*state.Map, error) { return a.Family(ctx, name) }
+			fetch = func(ctx context.Context) (*state.Map, error) { return a.Cluster.Family(ctx, name) }
 		}
 		m, err := fetch(ctx)
 		if err != nil {

@@ -48,7 +48,7 @@ func (s *shell) selectVDIs(c *cli.Context, arg string) selection {
 	if !state.IsPattern(arg) || s.dog {
 		return selection{name: arg}
 	}
-	m, _ := request(s, c, "", func(m *manage.Client, ctx context.Context) (*state.Map, error) { return m.Family(ctx, arg) })
+	m, _ := request(s, c, "", func(m *manage.Client, ctx context.Context) (*state.Map, error) { return m.Cluster.Family(ctx, arg) })
 	if m != nil && m.Newest(arg) != nil {
 		return selection{name: arg}
 	}
