@@ -29,24 +29,15 @@ func resumesWithoutSome(m *state.Map, sg *state.Group) bool {
 	return isResuming(sg) && slices.ContainsFunc(sg.InSync, absent)
 }
 
-// needsSilent reports whether a resume has not ended, we have lost objects, and a member does not
-// answer. If that member has just crashed, the map still shows it in service. mu is held.
-func (l *leading) needsSilent(m *state.Map) bool {
-	return isResuming(l.agree) && l.silentMember(m) != state.NoNode && l.local.data != nil && l.local.data.Damaged()
-}
-
-// resumesWithoutDrive reports whether a resume has not ended, and a member in service lacks a drive
-// that may return. The map does not show that. mu is held.
-func (l *leading) resumesWithoutDrive() bool {
-	return l.takesOver() && !l.takeover.equal && isResuming(l.agree) &&
-		slices.ContainsFunc(l.members, func(m *member) bool { return l.takeover.driveless[m.Member] })
-}
-
 // needsAbsent reports whether our copy is not enough for the group to resume. mu is held.
 func (g *group) needsAbsent() bool {
 	m, l := g.e.agreed(), g.leading
 	sg := m.Group(g.id)
-	lacksSome := sg != nil && resumesWithoutSome(m, sg) || l.resumesWithoutDrive() && !l.knowsCopy()
+	lacksSome := sg != nil && resumesWithoutSome(m, sg)
+	if !lacksSome && l.takesOver() {
+		d, _ := l.takeover.decide(l)
+		lacksSome = d.AwaitsDrive
+	}
 	return lacksSome && g.local.data.Damaged()
 }
 
@@ -60,12 +51,11 @@ func (g *group) doubtedData() *objstore.Group {
 	return nil
 }
 
-// loadUnflushed has the store find out whether it has the objects with unflushed writes, if the
-// takeover depends on that. After an error, the next tick tries again. mu is held.
+// loadUnflushed has the store find out whether it has the objects with unflushed writes. After an
+// error, the next tick tries again. mu is held.
 func (t *takingOver) loadUnflushed(l *leading) {
 	invariant.Held(&l.mu)
-	if t.loading || t.loaded || l.local.state == lost ||
-		!resumesWithoutSome(l.e.agreed(), l.agree) && !l.resumesWithoutDrive() {
+	if t.loading {
 		return
 	}
 	t.loading = true

@@ -3,11 +3,13 @@ package replica
 import (
 	"context"
 	"crypto/rand"
+	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
 
 	"github.com/sheepdog-go/sheepdog/cluster/beat"
+	"github.com/sheepdog-go/sheepdog/cluster/replica/internal/takeover"
 	"github.com/sheepdog-go/sheepdog/cluster/state"
 	"github.com/sheepdog-go/sheepdog/cluster/wire"
 	"github.com/sheepdog-go/sheepdog/internal/invariant"
@@ -203,11 +205,11 @@ func (l *leading) wanted() *change {
 	}
 	ch := &change{term: l.term}
 	ch.Group, ch.Term, ch.To = l.id, l.term, state.NoNode
-	if l.disputed() { // it only confirms that it serves no more
-		if ch.NoCopy = l.takesOver() && !l.agree.Lost(); !ch.NoCopy {
-			return nil
-		}
+	switch {
+	case l.takesOver() && l.takeover.propose(l, ch):
 		return ch
+	case l.takesOver(), l.disputed():
+		return nil
 	}
 	size := len(l.agree.InSync)
 	for _, m := range l.members {
@@ -216,50 +218,26 @@ func (l *leading) wanted() *change {
 			size++
 		}
 	}
-	agreed, knowsCopy := l.e.agreed(), l.knowsCopy()
-	// Members that ended, or whose disks have failed, are kept only while the set would be too
-	// small, or while theirs may be the only copy (D4). They leave before any that still runs.
-	for _, m := range l.agree.InSync {
-		if knowsCopy && l.member(m) == nil && m != l.e.self() && size > max(l.minCopies(), 1) {
-			ch.Remove = append(ch.Remove, m)
-			size--
-		}
+	agreed := l.e.agreed()
+	others, described := l.others(agreed)
+	for _, i := range takeover.Leavers(described, size, l.minCopies()) {
+		ch.Remove = append(ch.Remove, others[i])
 	}
-	for _, m := range l.members {
-		if !knowsCopy { // theirs may be the only one (D4)
-			break
-		}
-		if m.suspected() && size > max(l.minCopies(), 1) { // R10
-			ch.Remove = append(ch.Remove, m.Member)
-			size--
-		} else if m.inSync() && size > max(l.minCopies(), slowCopies) && m.peer().signs.Slow() {
-			ch.Remove = append(ch.Remove, m.Member)
-			size--
-		}
-	}
-	if len(ch.Add) == 0 && len(ch.Remove) == 0 && l.serves() {
+	if len(ch.Add) == 0 && len(ch.Remove) == 0 {
 		l.wantRetire(ch)
 	}
 	if agreed.ShutDown {
-		if ch.Awaited = l.takesOver() || !l.atRest(); !ch.Awaited {
+		if ch.Awaited = !l.atRest(); !ch.Awaited {
 			ch.Remove = nil
 		}
 	}
 	switch {
-	case l.local.store != nil && l.local.store.Err() != nil:
-		// our disk takes nothing any more: any other member does better
-		if !l.takeover.listens() {
-			ch.To = l.otherMember(agreed)
-		}
-		ch.Add, ch.Remove = nil, nil
-	case l.serves() && l.e.slow.SelfSlow() && l.giveAway(ch, agreed):
-	case l.handTo != state.NoNode && l.takesOver():
-		ch.To = l.handTo
-	case !knowsCopy && !l.takeover.listens() && l.silentMember(agreed) != state.NoNode:
-		ch.To = l.silentMember(agreed)
+	case l.local.hasFailed(): // our disk takes nothing any more: any other member does better
+		ch.Add, ch.Remove, ch.To = nil, nil, l.otherMember(agreed)
+	case l.e.slow.SelfSlow() && l.giveAway(ch, agreed):
 	case l.handTo != state.NoNode && len(l.log.tail) == 0 && len(ch.Add)+len(ch.Remove) == 0:
 		ch.To = l.handTo
-	case l.serves() && l.agree.Lost(): // our drive returned while the node reported that it had none
+	case l.agree.Lost(): // our drive returned while the node reported that it had none
 		ch.To = l.node()
 	}
 	if len(ch.Add)+len(ch.Remove) == 0 && ch.To == state.NoNode {
@@ -268,6 +246,23 @@ func (l *leading) wanted() *change {
 		}
 	}
 	return ch
+}
+
+// others lists the other members of the agreed set, and describes them as far as takeover.Leavers
+// needs it. mu is held.
+func (l *leading) others(agreed *state.Map) (list []state.Member, described []takeover.Member) {
+	invariant.Held(&l.mu)
+	self := l.e.self()
+	list = slices.DeleteFunc(slices.Clone(l.agree.InSync), func(who state.Member) bool { return who == self })
+	described = make([]takeover.Member, len(list))
+	for i, who := range list {
+		if m := l.member(who); m != nil {
+			described[i] = takeover.Member{Suspected: m.suspected(), Slow: m.peer().signs.Slow()}
+		} else {
+			described[i] = takeover.Member{Gone: true, Skipped: agreed.Intact(who)}
+		}
+	}
+	return list, described
 }
 
 // wantRetire drops copies that are not wanted any more, once all that are wanted are in sync: a

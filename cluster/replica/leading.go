@@ -2,6 +2,7 @@ package replica
 
 import (
 	"errors"
+	"slices"
 	"time"
 
 	"github.com/sheepdog-go/sheepdog/cluster/state"
@@ -302,18 +303,10 @@ func (l *leading) otherMember(m *state.Map) state.NodeID {
 	invariant.Held(&l.mu)
 	best, rank := state.NoNode, 1<<30
 	for _, x := range l.members {
-		if !x.inSync() || !m.InService(x.Member) || l.takesOver() && l.takeover.failed[x.Member] {
+		if !x.inSync() || !m.InService(x.Member) {
 			continue
 		}
-		r := len(l.agree.Target)
-		for i, t := range l.agree.Target {
-			if t == x.Node {
-				r = i
-			}
-		}
-		if m.InMaintenance(x.Node) {
-			r += len(l.agree.Target) + 1
-		}
+		r := rankOf(m, l.agree, x.Node)
 		if x.suspected() {
 			if (l.local.store == nil || l.local.store.Err() == nil) && !l.e.slow.SelfSlow() {
 				continue
@@ -325,4 +318,16 @@ func (l *leading) otherMember(m *state.Map) state.NodeID {
 		}
 	}
 	return best
+}
+
+// rankOf is lower for a node that placement prefers as a group's primary.
+func rankOf(m *state.Map, sg *state.Group, node state.NodeID) int {
+	r := slices.Index(sg.Target, node)
+	if r < 0 {
+		r = len(sg.Target)
+	}
+	if m.InMaintenance(node) {
+		r += len(sg.Target) + 1
+	}
+	return r
 }

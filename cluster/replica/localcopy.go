@@ -50,6 +50,9 @@ func (c *localCopy) syncing() bool {
 	return c.state == mixture || c.state == ending || c.state == lost && c.data != nil && c.data.Syncing()
 }
 
+// hasFailed says that the copy is on a drive that has failed.
+func (c *localCopy) hasFailed() bool { return c.store != nil && c.store.Err() != nil }
+
 // open takes the group's place on a disk; false: it has no room for one. lostDisk says that the
 // group may have been on a disk that this node does not have any more.
 func (c *localCopy) open(store *objstore.Store, id objstore.GroupID, lostDisk func() bool) bool {

@@ -7,7 +7,6 @@ import (
 	"time"
 
 	"github.com/sheepdog-go/sheepdog/cluster/replica/internal/numbering"
-	"github.com/sheepdog-go/sheepdog/cluster/replica/internal/takeover"
 	"github.com/sheepdog-go/sheepdog/cluster/state"
 	"github.com/sheepdog-go/sheepdog/cluster/wire"
 	"github.com/sheepdog-go/sheepdog/internal/invariant"
@@ -226,54 +225,27 @@ func (g *group) rehomeIfForced() {
 // forced says that the primary has its role by an administrator's word. mu is held.
 func (g *group) forced() bool { return g.agree.Forced != 0 && g.agree.Forced == g.agree.Granted }
 
-// noCopy says that we, the primary, have nothing of the group, and no member that answers has. mu
-// is held.
+// noCopy says that our drive has failed while we serve, and that no member can take over. mu is
+// held.
 func (l *leading) noCopy() bool {
 	invariant.Held(&l.mu)
-	failed := l.local.store != nil && l.local.store.Err() != nil
-	if !failed && !(l.local.state == lost && l.takesOver()) || l.agree.Lost() || l.forced() && !failed {
-		return false
-	}
-	agreed := l.e.agreed()
-	for _, m := range l.members {
-		// One that is in service is given the group, whether it answered us or not.
-		if !m.inSync() || m.suspected() && !agreed.InService(m.Member) || l.takesOver() && l.takeover.failed[m.Member] {
-			continue
-		}
-		if l.takeover == nil || l.takeover.positions[m] == nil || !l.takeover.positions[m].Lost {
-			return false
-		}
-	}
-	return true
-}
-
-// knowsCopy is takeover.KnowsCopy, and true while we serve. mu is held.
-func (l *leading) knowsCopy() bool {
-	return !l.takesOver() || takeover.KnowsCopy(l.takeover.situation(l))
-}
-
-// silentMember returns a member in service that does not answer our takeover. It may have a copy
-// where we have none, so it gets the group. mu is held.
-func (l *leading) silentMember(agreed *state.Map) state.NodeID {
-	for _, m := range l.members {
-		pos := l.takeover.positions[m]
-		if m.inSync() && m.suspected() && agreed.InService(m.Member) && !l.takeover.failed[m.Member] && (pos == nil || !pos.Lost) {
-			return m.Node
-		}
-	}
-	return state.NoNode
+	// One that is in service is given the group, whether it answered us or not.
+	mayLead := func(m *member) bool { return m.inSync() && (!m.suspected() || l.e.agreed().InService(m.Member)) }
+	return l.local.hasFailed() && !l.agree.Lost() && !slices.ContainsFunc(l.members, mayLead)
 }
 
 // lostPause is how long members that have lost their copies are left alone before they are asked
 // again.
 const lostPause = time.Second
 
-// askLost asks members again that had no copy or no working disk: one may have come back. Once the
-// others are equal, none may be added. mu is held.
+// askLost asks members again that had no copy or no working disk: one may have come back. mu is
+// held.
 func (t *takingOver) askLost(l *leading, now time.Time) {
 	invariant.Held(&l.mu)
-	waits := l.agree.Lost() || !t.repairing && l.resumesWithoutDrive() && !l.knowsCopy()
-	if !waits || t.equal || now.Sub(t.askedLost) < lostPause {
+	if now.Sub(t.askedLost) < lostPause {
+		return
+	}
+	if d, _ := t.decide(l); !d.SeeksDrives {
 		return
 	}
 	t.askedLost = now

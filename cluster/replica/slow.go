@@ -6,6 +6,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/sheepdog-go/sheepdog/cluster/replica/internal/takeover"
 	"github.com/sheepdog-go/sheepdog/cluster/state"
 	"github.com/sheepdog-go/sheepdog/cluster/wire"
 	"github.com/sheepdog-go/sheepdog/internal/invariant"
@@ -15,10 +16,7 @@ import (
 // load.Judge decides which nodes are slow (R36). This file carries out its orders, and decides
 // whether an in-sync set can do without such a node.
 
-const (
-	slowTicks  = 5 // of tickInterval between two looks
-	slowCopies = 2 // how many copies stay in sync, at least, when a slow one leaves
-)
+const slowTicks = 5 // of tickInterval between two looks
 
 // slowness is what an Engine knows of slow nodes.
 type slowness struct {
@@ -125,7 +123,7 @@ func (l *leading) giveAway(ch *change, agreed *state.Map) bool {
 	if to == state.NoNode {
 		return false
 	}
-	if len(l.agree.InSync) > max(l.minCopies(), slowCopies) {
+	if len(l.agree.InSync) > max(l.minCopies(), takeover.SlowCopies) {
 		ch.Add, ch.Remove, ch.To = nil, []state.Member{l.e.self()}, to
 	} else if l.handTo = to; len(l.log.tail) == 0 && len(ch.Add)+len(ch.Remove) == 0 {
 		ch.To = to
@@ -142,7 +140,7 @@ func (l *leading) enough() bool {
 			copies++
 		}
 	}
-	return copies >= max(l.minCopies(), slowCopies) && !l.low()
+	return copies >= max(l.minCopies(), takeover.SlowCopies) && !l.low()
 }
 
 // HasOnlySlowPartner reports whether some set would consist of slow nodes alone without this one.

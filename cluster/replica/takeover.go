@@ -23,6 +23,7 @@ type takingOver struct {
 	asked     map[*member]*wire.Conn // on which connection
 	failed    map[state.Member]bool  // its disk has failed: it said so
 	repairing bool                   // a member is being made equal, object by object
+	unequal   *member                // that has just failed for this one
 	equal     bool                   // all are; our own entry is on its way
 	recovered uint64                 // last number that survived a resume (R17)
 	mark      uint64                 // our own entry's number; 0: not numbered yet
@@ -59,13 +60,6 @@ func (t *takingOver) tick(l *leading, now time.Time, b *wire.Batch) {
 	if t == nil {
 		return
 	}
-	// The report that no member has a copy has overtaken us. Only a takeover that is not past
-	// making members equal asks them again, or ends the report.
-	if t.equal && l.agree.Lost() && l.change == nil {
-		l.stepDown(b)
-		l.lead(b)
-		return
-	}
 	if t.equal { // until then step does it
 		l.dropEnded()
 	}
@@ -76,10 +70,13 @@ func (t *takingOver) tick(l *leading, now time.Time, b *wire.Batch) {
 		l.pump(m, b)
 		if t.equal {
 			l.watch(m, now)
-			l.askOwing(m, now, b)
+			t.askOwing(l, m, now, b)
 		}
 	}
 	t.step(l, b)
+	if l.ended() {
+		return
+	}
 	l.advance(b)
 	l.wantSet()
 	if !t.slow && now.Sub(t.began) > slowTakeover {
@@ -151,94 +148,120 @@ func (t *takingOver) answered(l *leading, m *member, a *wire.Frame, b *wire.Batc
 	}
 }
 
-// skipFailedDisks goes on without members whose disks have failed, if the set would be too small to
-// take them out (R10). Like members that have ended they take nothing any more, and nobody was told
-// of what they had beyond us. They stay named, so writes wait for others. mu is held.
-func (t *takingOver) skipFailedDisks(l *leading) {
-	invariant.Held(&l.mu)
-	if len(l.agree.InSync) > max(l.minCopies(), 1) || l.change != nil {
-		return
-	}
-	if l.resumesWithoutDrive() && !l.knowsCopy() { // that drive may have the only complete copy (R39)
-		return
-	}
-	l.members = slices.DeleteFunc(slices.Clone(l.members), func(m *member) bool {
-		if t.failed[m.Member] {
-			m.drop()
-			l.namesGone = true
-		}
-		return t.failed[m.Member]
-	})
-}
-
-// listenTime is how long a primary whose drive has failed waits for a member with a working one.
+// listenTime is how long a primary without a copy waits for a first position, before it gives the
+// group to a member that has not answered.
 const listenTime = 500 * time.Millisecond
 
-// listens reports whether the takeover has just begun, and no member has told its position yet. If
-// all drives have failed, the members would otherwise pass the group around without end.
-func (t *takingOver) listens() bool {
-	return t != nil && len(t.positions) == 0 && time.Since(t.began) < listenTime
-}
-
-// step goes as far as can be gone now. mu is held.
+// step goes as far as can be gone now. It may end l. mu is held.
 func (t *takingOver) step(l *leading, b *wire.Batch) {
 	invariant.Held(&l.mu)
-	if t == nil || t.equal || l.handTo != state.NoNode || t.repairing || l.disputed() {
-		if t != nil && t.equal && t.mark == 0 {
-			t.sign(l, b)
-		}
+	if t == nil {
 		return
 	}
-	l.dropEnded()
-	t.skipFailedDisks(l)
-	if l.local.store.Err() == nil {
-		t.loadUnflushed(l)
+	if t.phase() == takeover.Choosing && l.handTo == state.NoNode && !l.disputed() {
+		l.dropEnded()
 		// A resync of us may have ended early, or just now. We are where our entries are, and not
 		// where its stream began.
-		if l.local.state != ending {
+		if l.local.store.Err() == nil && l.local.state != ending {
 			l.log.endAt(l.local.data.Last().LSN)
 		}
 	}
-	for t.do(l, takeover.Decide(t.situation(l)), b) {
+	for more := true; more; {
+		d, others := t.decide(l)
+		if d.Loads {
+			t.loadUnflushed(l)
+		}
+		var m *member
+		if d.Member != takeover.Nobody {
+			m = l.member(others[d.Member])
+		}
+		more = t.do(l, d.Action, m, b)
 	}
 }
 
-// situation has the members in the order of l.members. mu is held.
-func (t *takingOver) situation(l *leading) *takeover.Situation {
+func (t *takingOver) phase() takeover.Phase {
+	switch {
+	case t.equal:
+		return takeover.Signing
+	case t.repairing:
+		return takeover.Resyncing
+	}
+	return takeover.Choosing
+}
+
+// decide describes the situation to takeover.Decide, whose indexes are those of others. mu is held.
+func (t *takingOver) decide(l *leading) (_ takeover.Decision, others []state.Member) {
 	invariant.Held(&l.mu)
 	agreed := l.e.agreed()
 	s := &takeover.Situation{
+		Phase:        t.phase(),
 		OldestEntry:  l.log.first(),
-		DriveFailed:  l.local.store == nil || l.local.store.Err() != nil,
+		DriveFailed:  l.local.hasFailed(),
 		Ending:       l.local.state == ending,
 		Loaded:       t.loaded,
-		MayShrink:    len(l.agree.InSync) > max(l.minCopies(), 1),
+		Chosen:       l.handTo == l.node(),
+		Listens:      len(t.positions) == 0 && time.Since(t.began) < listenTime,
+		Changing:     l.change != nil,
+		MinCopies:    l.minCopies(),
 		Forced:       l.forced(),
+		Disputed:     l.disputed(),
 		ReportedLost: l.agree.Lost(),
-		LacksMember:  !t.equal && (resumesWithoutSome(agreed, l.agree) || l.needsSilent(agreed)),
-		LacksDrive:   l.resumesWithoutDrive(),
-		Skips:        slices.ContainsFunc(l.agree.InSync, l.isSkipped),
+		Resuming:     isResuming(l.agree),
+		LacksMember:  resumesWithoutSome(agreed, l.agree),
 	}
 	if data := l.local.data; data != nil {
 		s.Copy = takeover.Copy{Position: *positionOf(data), Incomplete: data.Damaged(), Ahead: data.AheadOfLog()}
 	}
 	s.Copy.Lost = l.local.state == lost
-	for _, m := range l.members {
-		s.Members = append(s.Members, takeover.Member{Copy: t.positions[m], InService: agreed.InService(m.Member), Suspected: m.suspected(), Equal: m.live})
+	others, s.Members = l.others(agreed)
+	for i, who := range others {
+		x := &s.Members[i]
+		x.Chosen = l.handTo == who.Node
+		if m := l.member(who); m != nil {
+			x.Copy, x.Failed, x.Driveless = t.positions[m], t.failed[who], t.driveless[who]
+			x.InService, x.Rank = agreed.InService(who), rankOf(agreed, l.agree, who.Node)
+			x.Equal, x.ResyncFailed = m.live, m == t.unequal
+		}
 	}
-	return s
+	return takeover.Decide(s), others
 }
 
-// do carries an action out, and reports whether the next one can follow at once. mu is held.
-func (t *takingOver) do(l *leading, a takeover.Action, b *wire.Batch) (more bool) {
+// propose fills a change with the proposal, and reports whether there is one. mu is held.
+func (t *takingOver) propose(l *leading, ch *change) bool {
 	invariant.Held(&l.mu)
-	var m *member
-	if a.Member != takeover.Nobody {
-		m = l.members[a.Member]
+	d, others := t.decide(l)
+	for _, i := range d.Remove {
+		ch.Remove = append(ch.Remove, others[i])
 	}
+	switch d.To {
+	case takeover.Nobody:
+	case takeover.Self:
+		ch.To = l.node()
+	default:
+		ch.To = others[d.To].Node
+	}
+	ch.NoCopy, ch.Awaited = d.NoCopy, l.e.agreed().ShutDown && !l.disputed()
+	return !d.IsEmpty()
+}
+
+// do carries an action out, and reports whether the next one can follow at once. m is the member
+// that it names, or nil. mu is held.
+func (t *takingOver) do(l *leading, a takeover.Action, m *member, b *wire.Batch) (more bool) {
+	invariant.Held(&l.mu)
 	switch a.Step {
 	case takeover.Wait:
 		t.tellWait(l, a, m)
+	case takeover.BeginAgain:
+		l.beginAgain(b)
+	case takeover.AskAgain: // by tick
+		delete(t.positions, m)
+		delete(t.asked, m)
+		m.live, t.unequal = false, nil
+	case takeover.Skip:
+		m.drop()
+		l.members = slices.DeleteFunc(slices.Clone(l.members), func(x *member) bool { return x == m })
+		l.namesGone = true
+		return true
 	case takeover.HandOver:
 		l.handTo = m.Node
 		l.wantSet()
@@ -271,7 +294,11 @@ func (t *takingOver) do(l *leading, a takeover.Action, b *wire.Batch) (more bool
 		})
 	case takeover.Sign:
 		t.equal, t.recovered = true, a.Recovered
-		t.sign(l, b)
+		return true
+	case takeover.Commit:
+		if t.mark == 0 {
+			t.sign(l, b)
+		}
 	}
 	return false
 }
@@ -298,14 +325,10 @@ func (t *takingOver) repaired(l *leading, m *member, err error, b *wire.Batch) {
 	t.repairing = false
 	if err != nil {
 		l.e.log.sparsely("cannot reconcile replicas; retrying", m.Node, l.id, err)
-		delete(t.positions, m)
-		delete(t.asked, m)
-		m.live = false
-		// It stays in the set even if its drive is full: it may have the only good copy of an
-		// object whose damage we have not met yet.
-		return // tick asks it again
+		t.unequal = m
+	} else {
+		t.positions[m] = &takeover.Copy{Position: wire.Position{Last: wire.Number(l.local.data.Last())}}
 	}
-	t.positions[m] = &takeover.Copy{Position: wire.Position{Last: wire.Number(l.local.data.Last())}}
 	t.step(l, b)
 }
 
