@@ -112,6 +112,9 @@ func MirrorStatusOf(m *state.Map, set *state.MirrorSet, news MirrorNews, now tim
 	if equal := cmp.Or(news.Equal, set.Equal); !equal.IsZero() && now.Sub(equal) > -ClockSlack {
 		st.Lag = new(max(0, now.Sub(equal)).Seconds())
 	}
+	if st.Emptied() { // it has nothing to lose, whatever becomes of its standby
+		st.Lag, st.Error = new(0.0), ""
+	}
 	switch {
 	case set.Role == state.MirrorDemoting || set.Role == state.MirrorYielding:
 		st.Condition = MirrorUnfinished
@@ -138,6 +141,9 @@ func MirrorStatusOf(m *state.Map, set *state.MirrorSet, news MirrorNews, now tim
 	}
 	return st
 }
+
+// Emptied reports whether this is the primary site of a set that all VDIs have left.
+func (st *MirrorStatus) Emptied() bool { return st.Role == state.MirrorPrimary && len(st.VDIs) == 0 }
 
 // copied says that the standby has confirmed a snapshot of a VDI.
 func copied(m *state.Map, name string) bool {

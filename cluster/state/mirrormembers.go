@@ -115,13 +115,16 @@ func (e *edit) dropRounds(name string) {
 	}
 }
 
-// afterLeaving updates the set of was, if the command has taken that VDI out of it. A primary site
-// forgets an empty set.
+// afterLeaving updates the set of was, if the command has taken that VDI out of it. From level 12
+// on, a primary site keeps an empty set that has a standby. The standby would take a missing set
+// for a failure.
 func (e *edit) afterLeaving(was *VDI) {
 	switch s := e.m.MirrorOf(was); {
 	case s == nil || e.m.MirrorOf(e.m.VDI(was.Vid)) == s:
 	case s.Role == MirrorPrimary && len(e.m.Members(s.Name)) == 0:
-		e.dropMirror(s.Name)
+		if s.Peer == "" || !e.m.AtLevel(12) {
+			e.dropMirror(s.Name)
+		}
 	case s.HasLeft(was):
 		s = new(*s)
 		if s.Left = slices.DeleteFunc(slices.Clone(s.Left), func(id string) bool { return id == was.MirrorID }); len(s.Left) == 0 {

@@ -144,11 +144,22 @@ func (e *edit) mirrorYield(c *MirrorYield) *Error {
 	if s.Role == MirrorStandby {
 		return refuse(Invalid, "this cluster is the standby of mirror set %s already", s.Name)
 	}
+	if len(e.m.Members(s.Name)) == 0 && e.m.AtLevel(12) {
+		e.completeYield(s)
+		e.putMirror(s)
+		return nil
+	}
 	if err := e.fenceSet(s); err != nil {
 		return err
 	}
 	e.become(s, MirrorYielding)
 	return e.closeSet(s, DivergedTagPrefix+e.now.Format(tagTime))
+}
+
+// completeYield makes a set a standby without a round.
+func (e *edit) completeYield(s *MirrorSet) {
+	*s = MirrorSet{Name: s.Name, Peer: s.Peer, Offered: s.Offered, Keep: s.Keep, Differs: s.Differs}
+	e.become(s, MirrorStandby)
 }
 
 // MirrorEnd dissolves a set at this site. Its VDIs stay, and can be written. Copies that have left
@@ -180,7 +191,8 @@ func (e *edit) mirrorEnd(c *MirrorEnd) *Error {
 		}
 	}
 	e.dropStaging(s.Name)
-	if e.dropMirror(s.Name); c.Unpair {
+	e.dropMirror(s.Name)
+	if c.Unpair && len(e.m.Members(s.Name)) > 0 {
 		next := &MirrorSet{Name: s.Name, Keep: s.Keep}
 		e.become(next, MirrorPrimary)
 		e.putMirror(next)

@@ -96,8 +96,7 @@ func (e *edit) setFrozen(closed []*VDI) {
 	s.Closing = 0
 	defer e.putMirror(s)
 	if s.Role == MirrorYielding { // these snapshots are the user's, so no round deletes them (M5)
-		*s = MirrorSet{Name: s.Name, Peer: s.Peer, Offered: s.Offered, Keep: s.Keep, Differs: s.Differs}
-		e.become(s, MirrorStandby)
+		e.completeYield(s)
 		return
 	}
 	for _, v := range closed {

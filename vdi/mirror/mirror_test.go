@@ -191,8 +191,8 @@ func TestVDIsChangeTheirSets(t *testing.T) {
 		a.ok(move(10, set, set, "web")[1].Err)
 		a.ok(move(20, "web", set, set)[1].Err)
 		old := b.contents("db")
-		if err := move(30, set, set, set)[1].Err; err == nil || !strings.Contains(err.Error(), "sheep mirror end web") {
-			a.Errorf("the emptied set reports %v", err)
+		if r := move(30, set, set, set)[1]; r.Err != nil || !strings.Contains(strings.Join(r.Warnings, ""), "sheep mirror end web") {
+			a.Errorf("the emptied set reports %+v", r)
 		}
 		if kept := b.m().Members("web"); len(kept) != 2 || !bytes.Equal(b.contents(kept[0].Name), old) {
 			a.Errorf("the emptied set has %d copies, or has lost the old one of db", len(kept))

@@ -82,6 +82,10 @@ func (r *round) pull(ctx context.Context, abandon string) (updated bool, err err
 	switch r.offer.State {
 	case manage.OfferIdle:
 		r.current = true
+		if len(r.offer.VDIs) == 0 {
+			r.warn(fmt.Sprintf("the set has no VDIs at the other site; this site keeps its last round until you run %s",
+				backup.Suggest("mirror end", []string{r.name})))
+		}
 		if err := r.tidy(ctx); err != nil {
 			return false, err
 		}

@@ -306,7 +306,7 @@ func (r *round) step(ctx context.Context, res *Result) (pulled bool, err error) 
 		return false, r.conflict(ctx, here, there)
 	case step == state.MirrorWait && here != nil && here.Role == state.MirrorStandby && !there.Sends():
 		return false, r.unmoved(ctx, here, noPrimary(r.name, there))
-	case step == state.MirrorWait:
+	case step == state.MirrorWait, here == nil && emptied(r.there, r.name):
 		return false, nil
 	}
 	value, _ := r.unreadable.Load(r.name)

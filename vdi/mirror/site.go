@@ -190,3 +190,8 @@ func find(list manage.Mirrors, name string) *state.MirrorSet {
 	}
 	return nil
 }
+
+// emptied reports whether a site is the primary one of a set that all VDIs have left.
+func emptied(list manage.Mirrors, name string) bool {
+	return slices.ContainsFunc(list.Sets, func(st manage.MirrorStatus) bool { return st.Name == name && st.Emptied() })
+}

@@ -60,7 +60,7 @@ func (s Source) Offer(ctx context.Context, site manage.PullSite, r manage.OfferR
 		return manage.Offer{}, err
 	}
 	switch {
-	case idle(ctx, site, m, set, r):
+	case len(m.Members(set.Name)) == 0, idle(ctx, site, m, set, r): // an empty set has no round
 		return offerIdle(m, set, r)
 	case set.Role == state.MirrorDemoted, pending(m, set, r):
 		return offerRound(ctx, site, m, set, r)

@@ -127,7 +127,9 @@ func (s *Service) comparable(ctx context.Context, name string, names []string) (
 		return nil, nil, fmt.Errorf("%w: first let one of them give way with %s", errDiverged, backup.Suggest("mirror yield", []string{name}))
 	}
 	members := slices.DeleteFunc(m.Members(name), set.HasLeft)
-	if len(members) == 0 {
+	if emptied(other, name) {
+		members = nil
+	} else if len(members) == 0 && set.Role != state.MirrorPrimary {
 		return nil, nil, errors.New("this site has no complete copy of the set yet: wait for its first round")
 	}
 	for _, want := range names {
