@@ -159,3 +159,17 @@ func TestDeletedVDIFailsNoRoundAndNoComparison(t *testing.T) {
 		}
 	})
 }
+
+func TestComparisonReportsARenamedVDIWithoutACommonRound(t *testing.T) {
+	small(t, func(a, b *site) {
+		a.create("db", object)
+		b.pull(mirror.Updated)
+		a.do(state.Command{DeleteVDI: &state.DeleteVDI{Name: "db", Snap: a.status().Round, Force: true}})
+		a.rename("db", "renamed")
+		v := b.service()
+		defer v.kill()
+		if list, err := v.Verify(v.ctx, set, nil); err != nil || len(list) != 1 || !list[0].Uncopied {
+			a.Errorf("compared %+v: %v", list, err)
+		}
+	})
+}

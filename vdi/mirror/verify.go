@@ -161,7 +161,8 @@ func (c *comparer) all(ctx context.Context, v *state.VDI) (Comparison, error) {
 }
 
 // hasLeft reports whether a comparison has failed because its VDI is no longer mirrored. A standby
-// hears of that only with its next round, so it also asks the other site.
+// hears of that only with its next round, so it also asks the other site. That lists its VDIs by
+// name, and one that this site does not know may be the same VDI, renamed.
 func (c *comparer) hasLeft(ctx context.Context, failed error) bool {
 	m := staging.Newest(ctx, c.Client)
 	v := m.Member(c.set, c.id)
@@ -173,7 +174,8 @@ func (c *comparer) hasLeft(ctx context.Context, failed error) bool {
 	}
 	other, err := c.There.mirrors(ctx)
 	i := slices.IndexFunc(other.Sets, func(st manage.MirrorStatus) bool { return st.Name == c.set && st.Sends() })
-	return err == nil && i >= 0 && !slices.Contains(other.Sets[i].VDIs, v.Name)
+	mayBeIt := func(name string) bool { return name == v.Name || m.MirrorOf(m.Working(name)) != m.MirrorOf(v) }
+	return err == nil && i >= 0 && !slices.ContainsFunc(other.Sets[i].VDIs, mayBeIt)
 }
 
 // compare adds the differences in a range to c.found. step is an index of pieceSizes.
