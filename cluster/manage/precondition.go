@@ -3,6 +3,7 @@ package manage
 import (
 	"context"
 	"errors"
+	"io/fs"
 	"reflect"
 	"slices"
 	"strings"
@@ -35,7 +36,11 @@ func (m *Manager) IfMatch(ctx context.Context, names []string, tags string) (*Ma
 	var list []state.Precondition
 	for _, name := range names {
 		p := bestMatch(now, name, matches)
-		if err := p.Check(now); err != nil {
+		err := p.Check(now)
+		if errors.Is(err, fs.ErrNotExist) { // a purge may mean it; other operations will not find it
+			p, err = m.matchInTrash(ctx, name, matches, err)
+		}
+		if err != nil {
 			return nil, err
 		}
 		list = append(list, p)
@@ -83,6 +88,42 @@ func bestMatch(now *state.Map, name string, tags []string) state.Precondition {
 		}
 	}
 	return best
+}
+
+// matchInTrash chooses the tag that is the UID of a deleted VDI, or else returns missing.
+func (m *Manager) matchInTrash(ctx context.Context, name string, tags []string, missing error) (state.Precondition, error) {
+	now, err := m.Cluster.Map(ctx)
+	if err != nil {
+		return state.Precondition{}, err
+	}
+	for _, it := range now.TrashOf(name) {
+		if slices.Contains(tags, it.Last().UID) {
+			return state.Precondition{Name: name, Match: it.Last().UID}, nil
+		}
+	}
+	return state.Precondition{}, missing
+}
+
+// meantItems leaves out the items of the trash that belong to other VDIs than the one that m
+// requires, if any.
+func (m *Manager) meantItems(ctx context.Context, items []TrashItem) ([]TrashItem, error) {
+	if len(m.preconditions) == 0 || len(items) == 0 {
+		return items, nil
+	}
+	now, err := m.Cluster.Map(ctx)
+	if err != nil {
+		return nil, err
+	}
+	p := m.preconditions[0].SameVDI()
+	all, home := now.TrashOf(p.Name), ""
+	if i := slices.IndexFunc(all, func(it state.TrashItem) bool { return it.Last().UID == p.Match }); i >= 0 {
+		home = all[i].Last().Trash.Home
+	} else if now.UID(p.Name) == p.Match {
+		home = p.Name
+	}
+	return slices.DeleteFunc(items, func(item TrashItem) bool {
+		return !slices.ContainsFunc(all, func(it state.TrashItem) bool { return it.ID == item.ID && it.Last().Trash.Home == home })
+	}), nil
 }
 
 // IfMatch is Manager.IfMatch for a client that shares c's connections.
@@ -174,6 +215,14 @@ func (m *Manager) CheckPreconditions(ctx context.Context, name string) error {
 		return err
 	}
 	return m.check(now)
+}
+
+// Unconditional returns m without its preconditions. It is for a DataMover that has checked them
+// and begun to write, since a mismatch would then claim that nothing was changed.
+func (m *Manager) Unconditional() *Manager {
+	next := *m
+	next.preconditions = nil
+	return &next
 }
 
 func (m *Manager) check(now *state.Map) error {

@@ -101,7 +101,9 @@ func (mv *Mover) Shrink(ctx context.Context, m *manage.Manager, r manage.ShrinkR
 			if err != nil {
 				return err
 			}
-			return vdi.Shrink(ctx, d, r.Size, func(ctx context.Context, cmd *state.Command) (state.Result, error) { return m.Do(ctx, *cmd) })
+			return vdi.Shrink(ctx, d, r.Size, func(ctx context.Context, cmd *state.Command) (state.Result, error) {
+				return m.Unconditional().Do(ctx, *cmd) // its session says which VDI is meant
+			})
 		})
 	})
 }
