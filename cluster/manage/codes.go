@@ -168,7 +168,7 @@ const (
 // CompactVDI encodes the data of a VDI, its snapshots and their clones now, and waits for that.
 // What guests write meanwhile may be left. If ctx ends, the cluster encodes the rest in its time.
 func (c *Client) CompactVDI(ctx context.Context, r VDIRequest) (v VDI, err error) {
-	err = c.Stream(ctx, c.Observer, http.MethodPost, "/v1/vdis/"+url.PathEscape(r.Name)+"/compact", struct{}{}, &v)
+	err = c.sendingIfMatch(c.preconditions).Stream(ctx, c.Observer, http.MethodPost, "/v1/vdis/"+url.PathEscape(r.Name)+"/compact", struct{}{}, &v)
 	return v, err
 }
 

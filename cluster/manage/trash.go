@@ -157,6 +157,9 @@ func (m *Manager) PurgeTrash(ctx context.Context, r PurgeRequest) (Done, error) 
 // It refuses to guess between a living one and a deleted one.
 func (m *Manager) purgeDeleted(ctx context.Context, now *state.Map, r DeleteRequest, living bool) (purged bool, err error) {
 	items, err := m.Reports.Trash(ctx, r.Name)
+	if err == nil {
+		items, err = m.meantItems(ctx, items)
+	}
 	items = slices.DeleteFunc(items, func(it TrashItem) bool {
 		if r.Snapshot == "" {
 			return living && it.Kind != state.TrashedVDI
@@ -168,6 +171,9 @@ func (m *Manager) purgeDeleted(ctx context.Context, now *state.Map, r DeleteRequ
 		return false, err
 	case living:
 		return false, Refuse(fs.ErrInvalid, AlsoInTrash, "it exists, and the trash has an earlier one as item %d", items[0].ID)
+	}
+	if now.UID(r.Name) == "" { // only the items are left of it, and their ids are never used again
+		m = m.Unconditional()
 	}
 	err = m.purge(ctx, now, OnlyInTrash, r.Name, items)
 	return err == nil, err

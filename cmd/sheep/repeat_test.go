@@ -3,6 +3,7 @@ package main
 import (
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"io"
 	"net/http"
@@ -151,6 +152,11 @@ func (w *waysCluster) makeDB(prepare func(*waysCluster)) {
 func encryptDB(w *waysCluster) {
 	w.removeDB()
 	w.apply(state.Command{CreateVDI: &state.CreateVDI{Name: "db", Size: 1 << 20, Encryption: keyOfDB}})
+}
+
+func compressDB(w *waysCluster) {
+	w.removeDB()
+	w.apply(state.Command{CreateVDI: &state.CreateVDI{Name: "db", Size: 1 << 20, Code: &state.Coding{Compress: true}}})
 }
 
 func fillDB(w *waysCluster) {
@@ -467,5 +473,43 @@ func TestLevel11RefusesPreconditions(t *testing.T) {
 		if got := w.send(line, ""); got != "" {
 			t.Errorf("sheep %s: %q", line, got)
 		}
+	}
+}
+
+func TestPurgeByUID(t *testing.T) {
+	w := startWays(t)
+	var uids []string
+	for range 3 {
+		w.apply(state.Command{CreateVDI: &state.CreateVDI{Name: "db", Size: 512}}, state.Command{CloseVDI: &state.CloseVDI{Name: "db", Tag: "one"}})
+		uids = append(uids, w.node.Map().UID("db"))
+		w.apply(state.Command{DeleteVDI: &state.DeleteVDI{Name: "db", Snap: "one"}}, state.Command{DeleteVDI: &state.DeleteVDI{Name: "db"}})
+	}
+	before := w.outcome()
+	w.wantRefusal("with an ETag", w.send("vdi delete db --purge -f", uids[0]+".1"))
+	w.wantRefusal("another change", w.send("vdi resize db 1M", uids[0]))
+	w.wantOutcome("after refusals", before)
+	for i, request := range []string{"vdi delete db --purge -f", "DELETE /v1/vdis/db?purge=1&force=1"} {
+		if got := w.send(request, uids[2*i]); got != "" {
+			t.Errorf("%s: %s", request, got)
+		}
+		w.wantRefusal("twice in a row", w.send(request, uids[2*i]))
+	}
+	if left := w.node.Map().TrashOf("db"); len(left) != 2 || left[1].Last().UID != uids[1] {
+		t.Errorf("the trash has %+v", left)
+	}
+}
+
+func TestClientSendsThePreconditionOfACompaction(t *testing.T) {
+	w := startWays(t)
+	w.makeDB(compressDB)
+	client := manage.NewClient(w.addr)
+	defer client.Close()
+	conditional, err := client.IfMatch(t.Context(), []string{"db"}, w.node.Map().UID("db"))
+	if err != nil {
+		t.Fatal(err)
+	}
+	w.makeDB(compressDB)
+	if _, err := conditional.CompactVDI(t.Context(), manage.VDIRequest{Name: "db"}); !errors.Is(err, state.ErrChanged) {
+		t.Errorf("the answer is %v", err)
 	}
 }
