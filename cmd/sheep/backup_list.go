@@ -195,7 +195,7 @@ func (s *shell) printPoints(st output.Style, rows []pointRow) error {
 
 func (s *shell) backupCheckCommand() *command {
 	return &command{Command: cli.Command{Name: "check", Usage: "read all backups and verify their checksums", Action: s.backupCheck, Flags: withArchive(
-		&cli.StringFlag{Name: "part", DefaultText: "everything", Usage: "read only part `N/M` of the data, such as 1/30; after M, N starts again at 1"}, bandwidthFlag)},
+		&cli.StringFlag{Name: "part", DefaultText: "everything", Usage: "read only part `N/M` of the data, such as 1/30; after M, N starts again at 1"}, bandwidthFlag, jsonFlag())},
 		Args:     []argument{archiveArg, archivedPatternArg},
 		Examples: []string{"sheep backup check /mnt/backup", "sheep backup check s3://backups/sheep --part 1/30 --bandwidth 10M"}}
 }
@@ -220,13 +220,15 @@ func (s *shell) backupCheck(c *cli.Context) error {
 	}
 	if part.Of > 1 && slices.ContainsFunc(folders, func(f *archive.Folder) bool { return len(f.Points) > 0 }) {
 		s.printf("OK: part %d of %d of the backups of %d VDIs\n", part.Number, part.Of, len(folders))
+	} else if found.Backups == 0 {
+		return noBackups(c)
+	} else {
+		s.printf("OK: %d backups of %d VDIs, %s read\n", found.Backups, len(folders), units.Human(uint64(found.Bytes)))
+	}
+	if style(c) != output.JSON {
 		return nil
 	}
-	if found.Backups == 0 {
-		return noBackups(c)
-	}
-	s.printf("OK: %d backups of %d VDIs, %s read\n", found.Backups, len(folders), units.Human(uint64(found.Bytes)))
-	return nil
+	return output.Value(s.out, map[string]any{"ok": true, "vdis": len(folders)})
 }
 
 // bars draw one bar after another, for each thing that is done to a disk.

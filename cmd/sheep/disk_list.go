@@ -18,7 +18,7 @@ import (
 func withStyle(flags ...cli.Flag) []cli.Flag {
 	return append(flags,
 		&cli.BoolFlag{Name: "raw", Aliases: []string{"r"}, Usage: "print one record per line, with fields separated by spaces, sizes in bytes and Unix times"},
-		&cli.BoolFlag{Name: "json", Usage: "print JSON"})
+		jsonFlag())
 }
 
 func (s *shell) diskListCommand() *command {

@@ -19,6 +19,8 @@ import (
 
 // This file has what --json prints for a failure, and for the things that several commands make.
 
+func jsonFlag() cli.Flag { return &cli.BoolFlag{Name: "json", Usage: "print JSON"} }
+
 // printsJSON reports whether a line's stdout is for JSON. That of a command which sends a VDI's
 // data there is not, because its reader could write an error onto a disk.
 func printsJSON(l *cmdline.Line) bool {

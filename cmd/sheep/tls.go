@@ -28,16 +28,16 @@ func (s *shell) tlsCommand() *command {
 	return &command{Command: cli.Command{Name: "tls", Usage: "manage your own certificates for NBD over TLS (the cluster's: access certificate)"}, Topic: "Security",
 		Below: []*command{
 			{Command: cli.Command{Name: "init", Usage: "create a certificate authority, a server certificate and a client certificate", Action: s.tlsInit,
-				Flags: []cli.Flag{hostsFlag, daysFlag,
+				Flags: []cli.Flag{hostsFlag, daysFlag, jsonFlag(),
 					&cli.StringFlag{Name: "client", Value: "client", Usage: "`NAME` in the client certificate, as used by --nbd-tls-access"}}},
 				Args: []argument{optional(certsArg)}, Examples: []string{"sheep tls init --host node1,10.0.0.1"}},
-			{Command: cli.Command{Name: "server", Usage: "issue a server certificate", Action: s.tlsServer, Flags: []cli.Flag{authorityDirFlag, hostsFlag, daysFlag}},
+			{Command: cli.Command{Name: "server", Usage: "issue a server certificate", Action: s.tlsServer, Flags: []cli.Flag{authorityDirFlag, hostsFlag, daysFlag, jsonFlag()}},
 				Args: []argument{certsOutArg}, Values: values{"dir": cmdline.Dirs}, Examples: []string{"sheep tls server ./node2 --host node2,10.0.0.2"}},
-			{Command: cli.Command{Name: "client", Usage: "issue a client certificate", Action: s.tlsClient, Flags: []cli.Flag{authorityDirFlag, daysFlag}},
+			{Command: cli.Command{Name: "client", Usage: "issue a client certificate", Action: s.tlsClient, Flags: []cli.Flag{authorityDirFlag, daysFlag, jsonFlag()}},
 				Args: []argument{{Name: "NAME", Help: "the client's name in its certificate", Complete: cmdline.Nothing}, certsOutArg}, Values: values{"dir": cmdline.Dirs},
 				Examples: []string{"sheep tls client web1 ./web1"}},
 			{Command: cli.Command{Name: "show", Usage: "list the certificates in a directory", Action: s.tlsShow, Flags: []cli.Flag{
-				&cli.BoolFlag{Name: "raw", Aliases: []string{"r"}, Usage: "print one record per line"}, &cli.BoolFlag{Name: "json", Usage: "print JSON"}}},
+				&cli.BoolFlag{Name: "raw", Aliases: []string{"r"}, Usage: "print one record per line"}, jsonFlag()}},
 				Args: []argument{optional(certsArg)}, Examples: []string{"sheep tls show"}},
 		}}
 }
@@ -98,7 +98,7 @@ func (s *shell) tlsInit(c *cli.Context) error {
 	s.printf("Add a server:    sheep tls server OUT-DIR --dir %s --host NAME,ADDRESS\n", dir)
 	s.printf("Add a client:    sheep tls client NAME OUT-DIR --dir %s\n", dir)
 	s.printf("Do not copy ca-key.pem to servers or clients: anyone who has it can issue certificates.\n")
-	return nil
+	return s.printPath(c, dir)
 }
 
 func (s *shell) tlsServer(c *cli.Context) error {
@@ -123,7 +123,7 @@ func (s *shell) issue(c *cli.Context, out, kind, name string, hosts []string) er
 		return err
 	}
 	s.printf("Issued a certificate for the %s %s in %s.\n", kind, name, out)
-	return nil
+	return s.printPath(c, out)
 }
 
 func (s *shell) tlsShow(c *cli.Context) error {
