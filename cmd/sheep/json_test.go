@@ -209,6 +209,16 @@ func startNode(t *testing.T) (nobody string) {
 		t.Skip("starts a node")
 	}
 	t.Chdir(t.TempDir())
+	if err := errors.Join(os.Mkdir("backups", 0o700), os.Mkdir("second", 0o700)); err != nil {
+		t.Fatal(err)
+	}
+	addr, nobody := runNode(t, "first")
+	t.Setenv("SHEEP_ADDRESS", addr)
+	return nobody
+}
+
+// runNode runs a blank, secure node until the test ends.
+func runNode(t *testing.T, dir string) (addr, nobody string) {
 	var addrs []string
 	var held []net.Listener
 	for range 4 {
@@ -220,25 +230,24 @@ func startNode(t *testing.T) (nobody string) {
 	}
 	closeAll(held)
 	_, gossip, _ := net.SplitHostPort(addrs[1])
-	node := exec.Command("sheep", "daemon", "first", "--secure", "--listen", addrs[0], "--gossip-port", gossip, "--nbd", "off", "--nvme", addrs[2])
-	if err := errors.Join(os.Mkdir("backups", 0o700), os.Mkdir("second", 0o700), node.Start()); err != nil {
+	node := exec.Command("sheep", "daemon", dir, "--secure", "--listen", addrs[0], "--gossip-port", gossip, "--nbd", "off", "--nvme", addrs[2])
+	if err := node.Start(); err != nil {
 		t.Fatal(err)
 	}
 	t.Cleanup(func() {
 		node.Process.Kill()
 		node.Wait()
 	})
-	t.Setenv("SHEEP_ADDRESS", addrs[0])
 	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 	defer cancel()
 	err := eventually(ctx, 50*time.Millisecond, func() (bool, error) {
-		out, _, _ := runLine(t, "cluster info --json")
+		out, _, _ := runLine(t, "cluster info --json -a "+addrs[0])
 		return strings.Contains(out, "unformatted"), nil
 	})
 	if err != nil {
 		t.Fatal(err)
 	}
-	return addrs[3]
+	return addrs[0], addrs[3]
 }
 
 func TestEveryCommandHasAJSONRow(t *testing.T) {

@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"io"
 	"net/http"
+	"regexp"
 	"slices"
 	"strings"
 	"testing"
@@ -55,49 +56,13 @@ var vdiChanges = []struct {
 	{"cancelHandover", `DELETE /v1/vdis/db/handover`, "vdi handover db --cancel", applies(openDB, state.Command{HandoverVDI: &state.HandoverVDI{Name: "db", For: 1e9}})},
 	{"grantHost", `POST /v1/vdis/db/nvme/hosts {"host":"` + testHost + `"}`, "nvme grant db " + testHost, servePortals},
 	{"revokeHost", `DELETE /v1/vdis/db/nvme/hosts/` + testHost, "nvme revoke db " + testHost, exportDB},
+	{"moveExport", `POST /v1/vdis/db/nvme/move {"node":"1"}`, "nvme move db 1", connectDB},
 	{"propose", `POST /v1/propose {"deleteVDI":{"Name":"db"},"if":{"vdis":[{"Name":"db","Match":"TAGS"}]}}`, "", nil},
 }
 
-// awaitingChanges take a precondition too, but wait for portals or drives, which the cluster of
-// startWays lacks. So they are only sent late.
-var awaitingChanges = map[string][2]string{
-	"moveExport": {`POST /v1/vdis/db/nvme/move {"node":"1"}`, "nvme move db 1"},
-	"compactVDI": {`POST /v1/vdis/db/compact`},
-}
-
-// otherChanges take no precondition: they name an item of the trash by its id, which is never used
-// again, or say what shall be true. Sent twice, they must leave what they leave when sent once.
-var otherChanges = map[string]string{
-	"createVDI":        `POST /v1/vdis {"name":"new","size":512}`,
-	"undelete":         `POST /v1/vdis/gone/undelete {"id":ITEM,"as":"back"}`,
-	"purgeTrash":       `DELETE /v1/trash/ITEM`,
-	"configure":        `PUT /v1/settings/scrub-speed {"value":"2M"}`,
-	"setDefaultCopies": `PUT /v1/default-copies?force=1 {"copies":2}`,
-	"drainNode":        `POST /v1/nodes/1/drain`,
-	"cancelDrain":      `DELETE /v1/nodes/1/drain`,
-	"endMaintenance":   `DELETE /v1/nodes/1/maintenance`,
-	"keepMirror":       `POST /v1/mirrors/shop/keep {"rule":"7 daily"}`,
-	"endMirror":        `DELETE /v1/mirrors/shop?force=1`,
-	"addDisk":          `POST /v1/disk/add {"disk":"/second"}`,
-	"verify":           `POST /v1/verify {}`,
-	"upgrade":          `POST /v1/upgrade`,
-}
-
-// changesOfNoVDI concern nodes, users, secrets or a second site, or store nothing. They need a real
-// or a secure cluster, so the test only shows that none of them ignores a precondition.
-var changesOfNoVDI = strings.Fields(`
-	format shutdown stopNode setVNodes removeDisk setDriveClass removeNode startMaintenance forceRecovery
-	acknowledge endAcknowledgement rescue joinRescue cancelRescue undoRescue
-	demoteMirror promoteMirror yieldMirror unpairMirror
-	renewHostSecret renewHostSecrets endOldSecretsOf endOldSecrets
-	setSecurity rotateAuthority createJoinToken deleteJoinToken join signServer
-	createUser deleteUser setRole grant revoke createToken deleteToken importCertificate setPublicMetrics
-	createTenant setQuota deleteTenant addTenantHost removeTenantHost
-	check compactGroups doctor examineNode bundle`)
-
 // noChanges are not GET, but change nothing that a repetition could harm.
 var noChanges = strings.Fields(`
-	login signIn signOut doubtDisk reportTraffic findWritten preview
+	login signIn signOut doubtDisk reportTraffic findWritten preview doctor examineNode bundle
 	reportMirror offerRound confirmRound digestRound readRound`)
 
 var (
@@ -177,6 +142,15 @@ func exportDB(w *waysCluster) {
 	w.apply(state.Command{GrantHost: &state.GrantHost{Name: "db", Host: testHost, UUID: uuid}})
 }
 
+// connectDB exports db to a host that has a path through node 1.
+func connectDB(w *waysCluster) {
+	portal := w.node.Map().Current(1)
+	w.apply(state.Command{SetPortal: &state.SetPortal{By: portal, Addr: "192.0.2.2:4420"}})
+	exportDB(w)
+	paths := state.PathReport{UUID: w.node.Map().Working("db").ExportUUID, Hosts: []string{testHost}}
+	w.apply(state.Command{ReportPaths: &state.ReportPaths{By: portal, Exports: []state.PathReport{paths}}})
+}
+
 // sizeMover shrinks VDIs that hold no data.
 type sizeMover struct {
 	manage.DataMover
@@ -194,13 +168,22 @@ func (s sizeMover) Shrink(ctx context.Context, m *manage.Manager, r manage.Shrin
 // outcome describes the cluster without the indexes and times that depend on refused commands.
 func (w *waysCluster) outcome() string {
 	m := w.node.Map()
-	lines := []string{fmt.Sprint(len(m.Sessions), len(m.Transfers), len(m.Exports), len(m.Mirrors), m.Settings, m.Pool(m.DefaultPool).Copies, m.Node(1).Draining)}
+	lines := []string{fmt.Sprint(len(m.Sessions), len(m.Transfers), len(m.Exports), m.Settings, m.Pool(m.DefaultPool).Copies,
+		m.Level(), manage.HealthOf(m), len(w.node.Self().Disks))}
+	for _, n := range m.Nodes {
+		lines = append(lines, fmt.Sprint(n.Draining, n.Removed, n.Maintenance != nil))
+	}
+	for _, set := range m.Mirrors {
+		lines = append(lines, fmt.Sprint(set.Name, set.Role, set.Peer, set.Keep, set.Heir, set.Offered))
+	}
 	for _, v := range m.VDIs {
 		lines = append(lines, fmt.Sprint(v.Vid, v.Address(), v.State, v.Size, v.Trash != nil, v.Fill != nil, v.Handover != nil, v.Shared,
 			v.Settings, v.Attributes, cmp.Or(v.Encryption, &state.Encryption{}).Serial))
 	}
-	return strings.Join(lines, "\n")
+	return timedTags.ReplaceAllString(strings.Join(lines, "\n"), "$1")
 }
+
+var timedTags = regexp.MustCompile(`(:mirror-|:diverged-)\d{4}-\d\d-\d\dT\d{6}Z(-\w{8})?`)
 
 // tags lists the UIDs or the ETags of db and log.
 func (w *waysCluster) tags(of func(*state.Map, string) string) string {
@@ -297,43 +280,6 @@ func TestChangesOfVDIsMayBeRepeated(t *testing.T) {
 			})
 		}
 	}
-	for _, requests := range awaitingChanges {
-		w := startWays(t)
-		w.makeDB(exportDB)
-		uids := w.tags((*state.Map).UID)
-		w.makeDB(exportDB)
-		for _, request := range slices.DeleteFunc(requests[:], func(s string) bool { return s == "" }) {
-			w.wantRefusal(request, w.send(request, uids))
-		}
-	}
-}
-
-func TestOtherChangesMayBeRepeated(t *testing.T) {
-	tier.Slow(t)
-	for _, request := range otherChanges {
-		t.Run(request, func(t *testing.T) {
-			w := startWays(t)
-			if got := w.send(request, "0123456789abcdef"); got != "invalid" {
-				t.Errorf("with a precondition, the answer is %q", got)
-			}
-			if got := w.send(request, ""); got != "" {
-				t.Fatal(got)
-			}
-			once := w.outcome()
-			w.send(request, "")
-			w.wantOutcome("twice in a row", once)
-
-			w.apply(state.Command{CreateVDI: &state.CreateVDI{Name: "gone", Size: 512}}, state.Command{DeleteVDI: &state.DeleteVDI{Name: "gone"}})
-			again := w.outcome()
-			w.send(request, "")
-			w.wantOutcome("late", again)
-
-			w = startWays(t)
-			w.meanwhile.Store(new(func() { w.send(request, "") }))
-			w.send(request, "")
-			w.wantOutcome("twice at once", once)
-		})
-	}
 }
 
 func TestEveryChangeHasARow(t *testing.T) {
@@ -350,9 +296,8 @@ func TestEveryChangeHasARow(t *testing.T) {
 	for _, x := range vdiChanges {
 		conditional[x.id], lines = x.id != "propose", lines+"\n"+x.line // which has its own field
 	}
-	for id, requests := range awaitingChanges {
-		conditional[id], lines = true, lines+"\n"+requests[1]
-	}
+	conditional["compactVDI"] = true // its row is among the others, because it spends no ETag
+	other, otherLines := rowsOfOtherChanges()
 	for path, methods := range description.Paths {
 		for method, op := range methods {
 			id, request := op.OperationID, strings.ToUpper(method)+" "+path
@@ -360,8 +305,8 @@ func TestEveryChangeHasARow(t *testing.T) {
 				continue
 			}
 			_, listed := conditional[id]
-			if !listed && otherChanges[id] == "" && !slices.Contains(changesOfNoVDI, id) {
-				t.Errorf("%s has no row: show in vdiChanges or otherChanges that it is safe to send twice", request)
+			if !listed && !other[id] {
+				t.Errorf("%s has no row: show in vdiChanges or in repeat_cluster_test.go that it is safe to send twice", request)
 			}
 			_, has412 := op.Responses["412"]
 			if takes := slices.Contains(op.Parameters, struct{ Name string }{"If-Match"}); takes != conditional[id] || has412 != takes {
@@ -381,6 +326,10 @@ func TestEveryChangeHasARow(t *testing.T) {
 		hasRow := strings.Contains(lines, "\n"+path+" ") || path == "vdi change-key"
 		if changes && !exempt && (!hasRow || !slices.Contains(c.Flags, cli.Flag(ifMatchFlag))) {
 			t.Errorf("sheep %s needs --if-match, and a row in vdiChanges", path)
+		}
+		changesOther := slices.ContainsFunc(strings.Fields(routeOf[path]), func(id string) bool { return other[id] })
+		if changesOther && !changes && path != "cluster rescue" && !strings.Contains(otherLines, "\n"+path+" ") {
+			t.Errorf("sheep %s needs a row in repeat_cluster_test.go", path)
 		}
 	}
 }
@@ -499,7 +448,7 @@ func TestPurgeByUID(t *testing.T) {
 	}
 }
 
-func TestClientSendsThePreconditionOfACompaction(t *testing.T) {
+func TestLateCompactionIsRefused(t *testing.T) {
 	w := startWays(t)
 	w.makeDB(compressDB)
 	client := manage.NewClient(w.addr)

@@ -165,6 +165,7 @@ var sameWays = []struct {
 // waysCluster is a cluster of three nodes, of which one serves HTTP.
 type waysCluster struct {
 	t    *testing.T
+	all  *admintest.Cluster
 	node *admintest.Node
 	addr string
 	item string // of the trash
@@ -180,7 +181,11 @@ type waysNode struct {
 
 func (n waysNode) Propose(ctx context.Context, cmd *state.Command) (state.Result, error) {
 	n.w.interrupt()
-	return n.Node.Propose(ctx, cmd)
+	r, err := n.Node.Propose(ctx, cmd)
+	if to := cmd.MoveExport; to != nil && r.Err() == nil { // as that portal would
+		n.w.apply(state.Command{OpenSess: &state.OpenSess{Name: to.Name, Client: "portal", Holder: n.Map().Current(to.Node), Portal: true}})
+	}
+	return r, err
 }
 
 func (w *waysCluster) interrupt() {
@@ -203,8 +208,13 @@ func startWaysAt(t *testing.T, level int) *waysCluster {
 	_, port, _ := net.SplitHostPort(addr)
 	c := admintest.New(addr, "node2:"+port, "node3:"+port)
 	c.SetLevel(2, level)
-	w := &waysCluster{t: t, node: c.Node(0), addr: addr}
-	server := admin.New(waysNode{w.node, w}, admin.Config{Network: oneAddress(addr), Data: sizeMover{w: w}, Logger: slog.New(slog.DiscardHandler)})
+	w := &waysCluster{t: t, all: c, node: c.Node(0), addr: addr}
+	compact := func(_ context.Context, _ uint32, groups []uint32, event func(manage.CheckEvent)) error {
+		event(manage.CheckEvent{Checked: groups})
+		return nil
+	}
+	server := admin.New(waysNode{w.node, w}, admin.Config{Network: oneAddress(addr), Data: sizeMover{w: w}, Features: admin.Features{Compact: compact},
+		Logger: slog.New(slog.DiscardHandler)})
 	go server.Serve(l)
 	t.Cleanup(func() {
 		server.Shutdown(t.Context())
