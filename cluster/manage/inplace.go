@@ -56,7 +56,7 @@ func RestoreConsequences(now *state.Map, vdis []*state.VDI, sizes []uint64, take
 	}
 	fate := "are lost"
 	if now.Trashes(names[0]) {
-		fate = "go to the trash for " + units.Duration(now.Settings.TrashTime)
+		fate = "go to the trash for " + units.Duration(now.Settings.TrashTime) + ", unless space runs short"
 	}
 	return fmt.Sprintf("This returns %s to the backup of %s. The changes since the last snapshot %s.%s",
 		strings.Join(names, ", "), units.Second(taken), fate, strings.Join(slices.Compact(notes), ""))
