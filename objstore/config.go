@@ -62,7 +62,8 @@ type Config struct {
 	// negative: for ever; watch.go).
 	HangTimeout time.Duration
 	// MayEnd is asked, by the watcher, whether a call that is late may end the disk; nil: it may.
-	// It is asked again while the call is late, and meanwhile Store.Late says so.
+	// It is asked again while the call is late, and meanwhile Store.Late says so. If it is set,
+	// a write that waits for room asks it too (room.go).
 	MayEnd func() bool
 	// Detached begins with what Store.Detach does.
 	Detached bool

@@ -39,6 +39,7 @@ type journal struct {
 	staged   staged
 	unsynced []*segment // written since the last sync began
 	building bool       // a segment is being made, or the segmenter was asked for one
+	refused  bool       // since the last checkpoint, the file system had no room for one
 	// successor replaces the goroutine that is writing in place, if the disk fails; nil: none is
 	successor func()
 }
@@ -407,6 +408,7 @@ func (j *journal) checkpointed(err error) {
 	j.mu.Lock()
 	defer j.mu.Unlock()
 	j.s.disk.stuck.Store(vfs.NoRoom(err))
+	j.refused = false
 	j.changed.Broadcast()
 }
 

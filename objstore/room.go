@@ -10,7 +10,8 @@ import (
 // file system that copies on write needs some for an overwrite, and so does one
 // on a thinly provisioned device. That is no failure of the disk. Whoever
 // commits waits then, and all that goes to this disk with him, until there is
-// room. Reads go on.
+// room. Reads go on. But the waiting holds up connections that other disks need
+// too, so the disk ends like one that hangs if Config.MayEnd allows it (R41).
 //
 // A queued write waits in the same way if another program took the space after it was submitted.
 // Only reads of files with writes in the queue wait with it.
@@ -20,6 +21,10 @@ import (
 
 // roomPeriod is how often a write that waits for room is tried again.
 const roomPeriod = 100 * time.Millisecond
+
+// roomPatience is how long such a wait lasts before it may end the disk. Other nodes would soon
+// take this one for silent.
+const roomPatience = time.Second
 
 // roomLate is how long such a wait may last before Late tells of it.
 const roomLate = 2 * time.Second
@@ -33,6 +38,9 @@ func (d *disk) untilRoom(what string, err error, call func() error) error {
 		"next", "free space on that file system")
 	for vfs.NoRoom(err) && !d.closing() {
 		d.waiting.CompareAndSwap(0, since.UnixNano()) // the journal and the write queue may both wait
+		if mayEnd := d.watch.mayEnd; time.Since(since) >= roomPatience && mayEnd != nil && mayEnd() {
+			return d.fail(what, err)
+		}
 		t := time.NewTimer(roomPeriod)
 		select {
 		case <-t.C:

@@ -62,6 +62,32 @@ func TestJournalWithoutRoom(t *testing.T) {
 	}
 }
 
+// A journal that finds no room makes writers wait, and ends its disk once the node has another.
+func TestJournalWithoutRoomEndsADiskThatMayEnd(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var others atomic.Bool
+		sim, _, s := simStore(t, func(c *Config) { c.MayEnd = others.Load })
+		defer abandonStore(s)
+		sim.Before(func(op, _ string) error {
+			if op == "write" {
+				return syscall.ENOSPC
+			}
+			return nil
+		})
+		stage(t, s.Group(1), Entry{Kind: KindWrite, Key: MakeKey(1, 1), Vid: 1, Gen: 1, Data: fill(1, 1)})
+		done := make(chan error, 1)
+		go func() { done <- s.SyncWait() }()
+		time.Sleep(5 * time.Second)
+		if len(done) > 0 || !s.Pressure().Wait {
+			t.Fatalf("the only disk: error %v, pressure %+v", s.Err(), s.Pressure())
+		}
+		others.Store(true)
+		if err := <-done; !errors.Is(err, ErrDiskFailed) {
+			t.Fatalf("one of several disks: %v", err)
+		}
+	})
+}
+
 // TestCloseWithoutRoom: a store whose journal waits for room can be closed, and has all that was
 // synced.
 func TestCloseWithoutRoom(t *testing.T) {

@@ -104,7 +104,7 @@ func (j *journal) addSegment() error {
 		j.free = append(j.free, seg)
 		j.made.Add(1)
 	}
-	j.building = false
+	j.building, j.refused = false, vfs.NoRoom(err)
 	j.changed.Broadcast()
 	j.mu.Unlock()
 	if err != nil {

@@ -47,9 +47,6 @@ func TestBystander(t *testing.T) {
 	seeded.Each(t, seeds(*bystanderSeeds), func(t *testing.T, seed uint64) {
 		s := sceneOf(seed)
 		t.Log(s)
-		if s.trouble.knownFault != "" && *simSeed == 0 {
-			t.Skip("known fault: " + s.trouble.knownFault)
-		}
 		world.Run(t, s.options(seed), func(t *testing.T, w *world.World) {
 			s.World = w
 			s.play()

@@ -25,8 +25,6 @@ type lastingTrouble struct {
 	// failover says that a node is lost. The healthy VDI has copies there too, and pauses once.
 	failover bool
 	begin    func(*scene) // may be nil
-	// knownFault says why its seeds are skipped, unless -sim.seed names one.
-	knownFault string
 	// drive makes the hook for the calls to a machine's second drive. It may be nil.
 	drive func(s *scene, m *world.Machine) func(op, name string) error
 }
@@ -40,8 +38,7 @@ var lastingTroubles = []*lastingTrouble{
 	{name: "a hung drive", writes: 50, ofDrive: true, drive: hanging},
 	{name: "a full drive", writes: 90, ofDrive: true, fails: true, begin: func(s *scene) { s.full.Store(true) }},
 	{name: "a drive that reports room and has none", writes: 90, ofDrive: true, fails: true, failover: true,
-		knownFault: "the node gives up its lease, and may by then be the only member of a healthy group's set (seed 70)",
-		drive:      failing(syscall.ENOSPC, "write", "allocate", "create")},
+		drive: failing(syscall.ENOSPC, "write", "allocate", "create")},
 	{name: "a dead drive", writes: 50, ofDrive: true, drive: failing(syscall.EIO, "write", "read", "sync", "syncfs", "open", "create")},
 }
 
