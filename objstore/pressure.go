@@ -12,14 +12,15 @@ import (
 // bounds.
 type Pressure struct {
 	// Delay is how long a write that arrives now should be held back, once. It is DelayMax at most.
+	// A caller may spare some writes, and then meets Wait sooner.
 	Delay time.Duration
 	// Wait says that no write should be staged until Wait is false again. The store's own
 	// background work ends the wait.
 	Wait bool
 	// Large says that only large writes (Store.Large) cause the pressure, and only they need obey.
 	Large bool
-	// Bulk says that small flushes have their turn (rule 28). Only the large writes of those who
-	// write much without flushing need obey. It implies Large.
+	// Bulk says that small flushes have their turn (rule 28). Only those who write much
+	// without flushing need obey.
 	Bulk bool
 }
 
@@ -45,7 +46,7 @@ func (s *Store) Pressure() Pressure {
 		p.Wait = true
 		c.hasten()
 	}
-	p.Wait = p.Wait || growing
+	p.Wait = p.Wait || growing || s.disk.waits() > 0
 	unsynced, large := s.sync.delay()
 	p.Large = large && p == Pressure{}
 	p.Delay, p.Wait = min(max(p.Delay, unsynced), DelayMax), p.Wait || unsynced > DelayMax
@@ -54,6 +55,9 @@ func (s *Store) Pressure() Pressure {
 	}
 	if turn := s.sync.turns.left(); turn > 0 && p == (Pressure{}) {
 		return Pressure{Delay: turn, Large: true, Bulk: true}
+	}
+	if turn := s.sync.journalTurns.left(); turn > 0 && p == (Pressure{}) {
+		return Pressure{Delay: turn, Bulk: true}
 	}
 	return p
 }
@@ -91,6 +95,9 @@ func (j *journal) roomLeft(sp Space) (n int64, growing bool) {
 	}
 	// A new segment takes its size twice: for itself, and for the blocks that it will hold.
 	more := min(int64(len(j.segs))-j.made.Load(), sp.Free/(2*j.segBytes))
+	if j.refused {
+		more = 0
+	}
 	return n + more*j.segBytes, j.building && n < j.lastPart()
 }
 

@@ -107,6 +107,7 @@ func (g *Group) stageSmall(e *Entry) error {
 	g.s.counters.staged.Add(1)
 	if e.Kind == KindWrite {
 		g.s.sync.turns.small.Store(true)
+		g.s.sync.journalTurns.staged(e)
 	}
 	return nil
 }

@@ -45,7 +45,8 @@ type syncer struct {
 	groupSyncs map[*groupSync]struct{} // under way (groupsync.go)
 	withFiles  int                     // of these
 
-	turns turns
+	turns        turns
+	journalTurns journalTurns
 
 	journal      ioMutex       // one sync of the journal at a time
 	journalSyncs atomic.Uint64 // that have begun

@@ -14,6 +14,9 @@ package client
 // drives may ask to pause (store rule 28).
 const bulkRetained = 4 << 20
 
+// lightChanges is how many changes under way a light session may have (R42).
+const lightChanges = 4
+
 // overBudget says that a session retains its share or more. mu is held.
 func (s *session) overBudget() bool {
 	return s.changes.retained >= s.c.cfg.RetainBytesMax/max(1, s.c.retaining.Load())

@@ -127,6 +127,8 @@ func (s *session) submit(p *piece, b *wire.Batch) {
 	s.foresee(p)
 	if s.changes.retained >= bulkRetained {
 		p.req.Flags |= wire.FlagBulk
+	} else if p.req.Kind == wire.KindWrite && s.changes.under.n < lightChanges && !s.fills {
+		p.req.Flags |= wire.FlagLight
 	}
 	free := s.changes.under.add(p)
 	s.mu.Unlock()

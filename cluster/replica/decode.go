@@ -53,7 +53,7 @@ func (g *group) readBlocks(ctx context.Context, data *objstore.Group, key objsto
 // readRuns is readBlocks, and also returns where the encoded blocks were.
 func (g *group) readRuns(ctx context.Context, data *objstore.Group, key objstore.Key, chain []objstore.VidGen, first int, dst []byte, crcs []uint32) ([]objstore.EncodedRun, error) {
 	locate := func() ([]objstore.EncodedRun, error) {
-		defer g.e.awaitReader(data)()
+		defer g.e.awaitReader(data, chain)()
 		return data.ReadAround(key, chain, first, len(dst)/objstore.BlockSize, dst, crcs, false)
 	}
 	runs, err := locate()

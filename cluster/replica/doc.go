@@ -116,7 +116,7 @@
 //	               read.go  coldread.go  ownread.go  vacant.go  written.go  bases.go
 //	fills          fill.go  wanted.go
 //	what waits     park.go  waits.go  pause.go  pressure.go  busy.go
-//	               loader.go  loading.go  backlog.go  fairness.go  departed.go
+//	               loader.go  readers.go  loading.go  backlog.go  fairness.go  departed.go
 //	space          writable.go  credit.go  room.go  transferroom.go  encoderoom.go  trash.go
 //	               wants.go
 //	resync         resyncer.go  turns.go  pace.go  resync.go  copyout.go  copyin.go

@@ -43,7 +43,7 @@ func (e *Engine) Remembers(id state.GroupID, sess uint64) int {
 
 // HoldReaders has reads that must wait for the first drive wait until release.
 func (e *Engine) HoldReaders() (release func()) {
-	readers := e.disks.loader(e.cfg.Stores()[0]).readers
+	readers := e.disks.loader(e.cfg.Stores()[0]).readers.places
 	for range cap(readers) {
 		readers <- struct{}{}
 	}

@@ -151,7 +151,7 @@ func (l *leading) judge(r *wire.Request, v *view) (verdict, wire.Status) {
 		return parkCopying, 0
 	case l.local.paused():
 		return parkMoving, 0
-	case l.hold.active && r.Kind == wire.KindWrite && !l.justLoaded(r):
+	case l.joinsHold(r):
 		return parkHeld, 0
 	}
 	return proceed, 0

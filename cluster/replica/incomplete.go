@@ -61,7 +61,7 @@ func (t *takingOver) loadUnflushed(l *leading) {
 	t.loading = true
 	data := l.local.data
 	l.e.wg.Go(func() {
-		release := l.e.awaitReader(data)
+		release := l.e.awaitReader(data, nil)
 		var failed error
 		err := data.Objects(data.Flushed().LSN, func(o objstore.ObjectInfo) bool {
 			if _, failed = data.Layers(o.Key); errors.Is(failed, objstore.ErrDamaged) {

@@ -58,7 +58,7 @@ func (t tables) load(data *objstore.Group) error {
 // places, so a busy one delays no request for another (R41).
 type loader struct {
 	slots    chan struct{} // loads of tables
-	readers  chan struct{} // reads of cold blocks
+	readers  *readers      // reads of cold blocks
 	repairs  chan struct{} // requests that met a bad block; they also wait for other nodes
 	preloads atomic.Int32
 
@@ -69,17 +69,10 @@ type loader struct {
 func (d *disks) loader(s *objstore.Store) *loader {
 	v, ok := d.loaders.Load(s)
 	if !ok {
-		v, _ = d.loaders.LoadOrStore(s, &loader{slots: make(chan struct{}, loadsMax), readers: make(chan struct{}, readersMax),
+		v, _ = d.loaders.LoadOrStore(s, &loader{slots: make(chan struct{}, loadsMax), readers: newReaders(),
 			repairs: make(chan struct{}, readersMax), running: map[objstore.Key]chan struct{}{}})
 	}
 	return v.(*loader)
-}
-
-// awaitReader waits until the drive of a copy takes another blocking read.
-func (e *Engine) awaitReader(data *objstore.Group) (release func()) {
-	readers := e.disks.loader(data.Store()).readers
-	readers <- struct{}{}
-	return func() { <-readers }
 }
 
 // growStack gives a new goroutine the stack that a load takes. Growing it step by step, deep in the

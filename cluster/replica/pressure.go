@@ -104,10 +104,10 @@ func (h *hold) overdue() bool { return time.Since(h.until) > holdGrace }
 // holdBack parks a write if a drive of the group is under pressure. mu is held.
 func (l *leading) holdBack(r *wire.Request, b *wire.Batch) bool {
 	invariant.Held(&l.mu)
-	if l.hold.releasing {
+	if l.hold.releasing || l.goesFirst(r) {
 		return false
 	}
-	p := l.pressure(l.local.store.Large(len(r.Data)), r.Flags&wire.FlagBulk != 0)
+	p := l.pressureOn(r)
 	if !p.Wait && (p.Delay == 0 || l.justLoaded(r)) { // a write is delayed once, before its load
 		return false
 	}
@@ -115,6 +115,21 @@ func (l *leading) holdBack(r *wire.Request, b *wire.Batch) bool {
 	l.hold = hold{active: true, until: time.Now().Add(p.Delay)}
 	l.park(r, b)
 	return true
+}
+
+// joinsHold reports whether a request has to queue behind the writes that are held. mu is held.
+func (l *leading) joinsHold(r *wire.Request) bool {
+	return l.hold.active && r.Kind == wire.KindWrite && !l.justLoaded(r) && !l.goesFirst(r)
+}
+
+// goesFirst reports whether a write is spared a delay (R42). It still stops when a drive makes
+// writes wait. mu is held.
+func (l *leading) goesFirst(r *wire.Request) bool {
+	return r.Flags&wire.FlagLight != 0 && !l.pressureOn(r).Wait
+}
+
+func (l *leading) pressureOn(r *wire.Request) objstore.Pressure {
+	return l.pressure(l.local.store.Large(len(r.Data)), r.Flags&wire.FlagBulk != 0)
 }
 
 // pressure is the highest among the in-sync replicas, this one included, for a large or a small

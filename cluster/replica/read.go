@@ -107,7 +107,7 @@ func (l *leading) readLater(r *wire.Request, v *view, st *objstore.Group, since 
 			}
 			return err
 		}
-		defer l.e.awaitReader(st)()
+		defer l.e.awaitReader(st, v.chain(r.IO.Vid))()
 		return fetch(st, r, v, false)
 	}
 }

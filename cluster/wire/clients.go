@@ -34,6 +34,8 @@ const (
 	FlagFill = 64
 	// Of a write and of KindAppend: objstore.Entry.Soon.
 	FlagSoon = FlagMark // which only reads have
+	// Of a write: its VDI has few changes under way, and little unflushed data (R42).
+	FlagLight = FlagOwn // which only reads have
 	FlagMore = 1        // KindUnitList answers, KindMap: more follows
 	// Of a reader's request: it is refused if IO.Vid has become a snapshot.
 	FlagWorking = FlagAgain // which only changes have

@@ -5,7 +5,7 @@ package wire
 // primary's own process, which needs no socket.
 type Request struct {
 	Kind  Kind
-	Flags uint8 // FlagFUA, FlagAgain, FlagMark, FlagBulk, FlagOwn, FlagProbe, FlagFill, FlagSoon
+	Flags uint8 // those of IO requests, such as FlagFUA
 	Group uint32
 	Term  uint64 // the group's, as the client knows it: fences
 	IO    IO     // CRCs must stay valid until the answer
