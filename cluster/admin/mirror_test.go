@@ -80,7 +80,9 @@ func TestAMirrorsLagIsNeverBetterThanKnown(t *testing.T) {
 func TestAFastClockDoesNotHideAMirrorsLag(t *testing.T) {
 	now := time.Now()
 	set := &state.MirrorSet{Name: "shop", Role: state.MirrorPrimary, Equal: now}
-	st := manage.MirrorStatusOf(state.New(), set, manage.MirrorNews{Equal: now.Add(-time.Hour)}, now)
+	m := state.New()
+	m.VDIs = []*state.VDI{{Vid: 1, Name: "db", MirrorID: "0123456789abcdef", Settings: map[string]string{state.MirrorSetting: "shop"}}}
+	st := manage.MirrorStatusOf(m, set, manage.MirrorNews{Equal: now.Add(-time.Hour)}, now)
 	if st.Condition != manage.MirrorLagging || st.LagText() != "1h0m0s" {
 		t.Error(st.Text())
 	}
