@@ -47,5 +47,8 @@ func (s *session) changed(p *piece) callList {
 		}
 		*o = wire.ChangeID{}
 	}
+	if p.parts != nil {
+		return s.changes.under.removeParts(p)
+	}
 	return s.changes.under.remove(p)
 }

@@ -53,6 +53,7 @@
 //	requests    op.go        Op: admission, cutting, completion
 //	            piece.go     the part of an Op that concerns one object
 //	            overlap.go   one unanswered change per block (R15)
+//	            merge.go     adjacent writes that have waited, as one request
 //	            look.go      which objects of a large range there are
 //	            limit.go     requests wait for their disk's limits
 //	            changeid.go  changes of shared VDIs are done once

@@ -24,6 +24,9 @@ type piece struct {
 	// In the overlap table.
 	chain    *piece // the next younger one of the bucket
 	blockers int    // older ones that overlap
+
+	parts    []*piece // of a merged write (merge.go); nil: it is none
+	unmerged bool     // it was part of a merged write that failed
 }
 
 var piecePool = sync.Pool{New: func() any { return new(piece) }}
@@ -41,7 +44,7 @@ func putPiece(p *piece) {
 func (p *piece) prepare(op *Op, index, off, n uint32) {
 	s := op.s
 	p.begin(s, p)
-	p.op = op
+	p.op, p.unmerged = op, false
 	r := &p.req
 	r.Kind, r.Flags = op.Kind, 0
 	if op.Provision && op.Kind == wire.KindZero {
@@ -167,7 +170,9 @@ func (p *piece) acknowledged(b *wire.Batch) {
 func (p *piece) settled(err error, b *wire.Batch) {
 	p.leave(false, b)
 	var free callList
-	if p.changes() {
+	if p.parts != nil && err != nil {
+		free = p.split()
+	} else if p.changes() {
 		p.s.mu.Lock()
 		free = p.s.changed(p)
 		p.s.mu.Unlock()
@@ -179,13 +184,27 @@ func (p *piece) settled(err error, b *wire.Batch) {
 // callers have gone are not sent: each would wait as long as p did, one after the other.
 func (p *piece) finish(err error, free callList, b *wire.Batch) {
 	c := p.s.c
-	p.disown()
-	p.op.pieceDone(p, err, b)
+	p.done(err, b)
 	for q := free.pop(); q != nil; q = free.pop() {
 		if err != nil && q.gone() {
 			q.cancel(b)
 		} else {
-			c.dispatch(q, b)
+			c.dispatch(q.job.(*piece).merged(), b)
 		}
 	}
+}
+
+// done gives the outcome to the Op. A merged write gives it to its parts, unless it has failed.
+func (p *piece) done(err error, b *wire.Batch) {
+	p.disown()
+	if p.parts == nil {
+		p.op.pieceDone(p, err, b)
+		return
+	}
+	if err == nil {
+		for _, q := range p.parts {
+			q.done(nil, b)
+		}
+	}
+	putPiece(p)
 }
