@@ -38,6 +38,8 @@ type Device struct {
 	maps func() *state.Map // for pins; nil: there are none
 	pins []pin             // the snapshots whose dirty bitmaps are offered
 
+	holeEnd atomic.Uint64 // where block status last stopped within a hole; only a hint
+
 	warnAltered sync.Once
 }
 
@@ -50,7 +52,7 @@ type request struct {
 	from block.Answerer
 
 	r    *nbd.Request // block status
-	disk *client.Disk // block status
+	dev  *Device      // block status
 	at   uint64       // block status: how far it is told
 	tell []teller     // block status: for each context, what an extent means
 }
@@ -149,7 +151,7 @@ func done(op *client.Op, b *wire.Batch) {
 }
 
 func (q *request) free() {
-	q.from, q.r, q.disk, q.tell = nil, nil, nil, q.tell[:0]
-	q.op.Data, q.op.Owner, q.op.Gone, q.op.Err = nil, nil, nil, nil
+	q.from, q.r, q.dev, q.tell = nil, nil, nil, q.tell[:0]
+	q.op.Data, q.op.Owner, q.op.Gone, q.op.Err, q.op.Sparse = nil, nil, nil, nil, false
 	requests.Put(q)
 }

@@ -24,7 +24,7 @@ func (d *Device) status(q *request) {
 		q.tell = append(q.tell, d.teller(q.r.Context(i)))
 	}
 	q.at = q.r.Offset
-	q.disk = d.d
+	q.dev = d
 	q.op.Kind, q.op.Done = wire.KindExtents, told
 	q.ask(&d.b)
 }
@@ -32,9 +32,14 @@ func (d *Device) status(q *request) {
 // ask asks for the next stretch. It begins with a whole block. One extent alone of a disk that is
 // written everywhere ends in its first object, so no more than that is looked at first. A hole ends
 // in the next object that holds something, so the stretches of one extent grow from one object on.
+// A request that begins where the last one stopped within a hole skips the first step.
 func (q *request) ask(b *wire.Batch) {
 	end, objects := q.r.Offset+q.r.Length, statusObjects
-	if q.r.ReqOne && q.at == q.r.Offset {
+	first := q.at == q.r.Offset
+	q.op.Sparse = first && q.at > 0 && q.at == q.dev.holeEnd.Load()
+	if q.r.ReqOne && q.op.Sparse {
+		objects = 1
+	} else if q.r.ReqOne && first {
 		end, objects = min(end, q.at-q.at%client.ObjectSize+client.ObjectSize), 0
 	} else if q.r.ReqOne {
 		objects = min(max(1, 2*q.op.Objects), statusObjects)
@@ -42,7 +47,7 @@ func (q *request) ask(b *wire.Batch) {
 	q.op.Off = q.at - q.at%client.BlockSize
 	q.op.Len = end - q.op.Off
 	q.op.Objects = objects
-	q.disk.Submit(&q.op, b)
+	q.dev.d.Submit(&q.op, b)
 }
 
 // told takes one stretch's extents.
@@ -53,6 +58,9 @@ func told(op *client.Op, b *wire.Batch) {
 	if more && q.at < r.Offset+r.Length && q.at-r.Offset < statusMax {
 		q.ask(b)
 		return
+	}
+	if n := len(op.Extents); n > 0 && client.Hole(op.Extents[n-1]) {
+		q.dev.holeEnd.Store(q.at)
 	}
 	err := op.Err
 	if q.at > r.Offset {

@@ -111,6 +111,9 @@ func (op *Op) ask(first uint32, left uint64, m *state.Map, b *wire.Batch) {
 	if l == nil {
 		l = looks.Get().(*look)
 		l.op, op.look = op, l
+		if op.Sparse {
+			n *= lookGrowth
+		}
 	} else if l.allVacant() {
 		n = uint64(l.n) * lookGrowth
 	}

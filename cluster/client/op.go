@@ -39,6 +39,8 @@ type Op struct {
 	// Objects has KindExtents end early, when it has looked into so many objects that hold
 	// something: Len says how far it got. 0: it goes to the end.
 	Objects int
+	// Sparse says that KindExtents probably finds nothing, so it looks far ahead from the start.
+	Sparse bool
 	// Since lets KindExtents report objects as absent that have not changed since this snapshot, an
 	// ancestor of the VDI. They cost no request of their own. Zero: all objects are reported.
 	Since state.VidGen
