@@ -96,7 +96,7 @@ func readMap(r io.Reader, mayBeBrief bool) (*Map, error) {
 	return m, nil
 }
 
-// readFields reads the VDIs as they come, and all other fields at the end.
+// readFields reads the VDIs and the groups as they come, and all other fields at the end.
 func readFields(in io.Reader) (*Map, error) {
 	d := json.NewDecoder(in)
 	d.DisallowUnknownFields()
@@ -105,6 +105,7 @@ func readFields(in io.Reader) (*Map, error) {
 	}
 	rest := []byte{'{'}
 	var list []*VDI
+	var groups []*Group
 	for d.More() {
 		key, err := d.Token()
 		if err != nil {
@@ -112,6 +113,12 @@ func readFields(in io.Reader) (*Map, error) {
 		}
 		if key == "vdis" && list == nil {
 			if list, err = readVDIs(d); err != nil {
+				return nil, err
+			}
+			continue
+		}
+		if key == "groups" && groups == nil {
+			if err := d.Decode(&groups); err != nil {
 				return nil, err
 			}
 			continue
@@ -147,6 +154,10 @@ func readFields(in io.Reader) (*Map, error) {
 	if list != nil {
 		m.VDIs = list
 	}
+	if m.Groups != nil {
+		return nil, errors.New("it has two lists of groups")
+	}
+	m.Groups = groups
 	return m, nil
 }
 
