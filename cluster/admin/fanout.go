@@ -9,7 +9,6 @@ import (
 	"io"
 	"io/fs"
 	"net/http"
-	"slices"
 	"sync"
 	"time"
 
@@ -110,12 +109,15 @@ const (
 // serves them now, are an error.
 func (l local) checkAll(ctx context.Context, root uint32, event func(manage.CheckEvent)) {
 	self := l.s.node.ID()
-	var missing []uint32 // none: all, in the first pass
+	missing := l.s.node.Map().FamilyGroups(root) // none: all, in the first pass
 	for range checkPasses {
 		m := l.s.node.Map()
 		left := make(map[uint32]bool, len(m.Groups))
 		for _, g := range m.Groups {
-			left[uint32(g.ID)] = len(missing) == 0 || slices.Contains(missing, uint32(g.ID))
+			left[uint32(g.ID)] = len(missing) == 0
+		}
+		for _, id := range missing {
+			left[id] = m.Group(state.GroupID(id)) != nil
 		}
 		var mu sync.Mutex // guards left
 		counted := func(e manage.CheckEvent) {

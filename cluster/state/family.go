@@ -34,6 +34,29 @@ func (m *Map) Family(name string) *Map {
 	return next.indexed()
 }
 
+// FamilyGroups lists the groups that can hold objects of a small family. It returns nil for a
+// family that may use every group, and for one that is moving to another pool.
+func (m *Map) FamilyGroups(root uint32) (list []uint32) {
+	var largest *VDI
+	for _, v := range m.VDIs {
+		if v.Root == root && (largest == nil || v.Size > largest.Size) {
+			largest = v
+		}
+	}
+	if largest == nil || m.TransferOf(root) != nil {
+		return nil
+	}
+	objects := (largest.Size + objectBytes - 1) / objectBytes
+	if objects > 2*uint64(m.Pool(largest.Pool).PGs) {
+		return nil
+	}
+	for index := range uint32(objects) {
+		list = append(list, uint32(m.GroupFor(largest, index)))
+	}
+	slices.Sort(list)
+	return slices.Compact(list)
+}
+
 // Brief is the map without its two large parts that operations on VDIs do not need: the outcomes of
 // recent commands, and the groups. The groups stay while one of them has no primary, because the
 // usage that nodes report is then incomplete. Commands cannot be applied to a brief map.

@@ -2,6 +2,7 @@ package state
 
 import (
 	"bytes"
+	"slices"
 	"testing"
 )
 
@@ -38,5 +39,25 @@ func TestBriefMap(t *testing.T) {
 	m.Groups[1].Primary = Member{Node: NoNode}
 	if got, err = ReadBrief(bytes.NewReader(written(t, m.Brief()))); err != nil || len(got.Groups) != 4 {
 		t.Errorf("the groups are left out while one waits (%v)", err)
+	}
+}
+
+// The groups of a family are those of its largest VDI.
+func TestFamilyGroups(t *testing.T) {
+	m, all := cluster(t, 3, 3, 64)
+	m, _ = must(t, m, raise(all...))
+	m, _ = must(t, m, Command{CreateVDI: &CreateVDI{Name: "a", Size: 4 << 20}})
+	m = frozen(t, m, "a", "s")
+	m, _ = must(t, m, Command{CloneVDI: &CloneVDI{Name: "a", Snap: "s", New: "b"}})
+	m, _ = must(t, m, Command{ResizeVDI: &ResizeVDI{Name: "b", Size: 16<<20 + 512}})
+	v := m.Working("a")
+	got := m.FamilyGroups(v.Root)
+	for index := range uint32(5) {
+		if len(got) > 5 || !slices.Contains(got, uint32(m.GroupFor(v, index))) {
+			t.Errorf("groups %v, and object %d is in %d", got, index, m.GroupFor(v, index))
+		}
+	}
+	if got := m.FamilyGroups(0); got != nil {
+		t.Errorf("no family has the groups %v", got)
 	}
 }
