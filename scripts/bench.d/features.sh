@@ -5,13 +5,25 @@
 # shellcheck shell=bash disable=SC2034,SC2154 # it shares variables with scripts/bench
 baselines[thin]=qemu-nbd baselines[copies]=qemu-nbd baselines[attach]=qemu-nbd
 
-# cost FIGURE COMMAND...
+# servers_ns VARIABLE is cpu_us in nanoseconds. It starts no process, during which idle servers
+# would add as much as a short command takes.
+servers_ns() {
+  local pid file ns sum=0
+  for pid in "${node_pid[@]}" "${servers[@]}"; do
+    for file in /proc/"$pid"/task/*/schedstat; do read -r ns _ 2>/dev/null <"$file" && sum=$((sum + ns)); done
+  done
+  printf -v "$1" %d $sum
+}
+
+# cost FIGURE COMMAND...: for a route, the time of curl is left out.
 cost() {
-  local before own TIMEFORMAT='%3U %3S'
-  before=$(cpu_us)
+  local from to user system TIMEFORMAT='%3U %3S'
+  servers_ns from
   { time "${@:2}" >/dev/null 2>"$W/cost.log"; } 2>"$W/cost" || result FAIL "$1: $(tail -1 "$W/cost.log")"
-  own=$(awk '{ printf "%.0f", ($1 + $2) * 1000 }' "$W/cost")
-  note "$1" $((($(cpu_us) - before) / 1000 + own))
+  servers_ns to
+  read -r user system <"$W/cost"
+  [ "$2" != route ] || user=0 system=0
+  note "$1" $(((to - from) / 1000000 + 10#${user//[.,]/} + 10#${system//[.,]/}))
 }
 
 # calm_cluster has no background work that would blur the figures.
@@ -35,14 +47,14 @@ export_disk() {
   rm "$file"
 }
 
-# offer NAME serves a disk at $offered.
-offer() {
+# serve_disk NAME serves a disk at $disk_uri.
+serve_disk() {
   local socket=$W/$who-$1.sock
-  offered="nbd+unix:///?socket=$socket"
+  disk_uri="nbd+unix:///?socket=$socket"
   if is_sheep; then
-    spawn sheep-nbd -t -k "$socket" "$1" 2>>"$W/offer.log"
+    spawn sheep-nbd -t -k "$socket" "$1" 2>>"$W/served.log"
   else
-    spawn qemu-nbd -t -e 8 --discard=unmap -k "$socket" "$(qcow2 "$1")" 2>>"$W/offer.log"
+    spawn qemu-nbd -t -e 8 --discard=unmap -k "$socket" "$(qcow2 "$1")" 2>>"$W/served.log"
   fi
   servers+=("$spawned")
   must "$1 is served" wait_until 30 listens_on "$socket" "$spawned"
@@ -53,27 +65,37 @@ empty_disk() {
 }
 
 # route METHOD PATH [BODY]
-route() { curl -fsS -X "$1" ${3:+-d "$3"} "http://$(addr 1):7000/v1/vdis$2"; }
+route() { curl -fsS -X "$1" ${3:+-d "$3"} "http://$(addr 1):7000$2"; }
 
-# Each command for one VDI and its HTTP route, beside no other VDIs and beside 1,000.
+# The commands for one VDI and some HTTP routes, beside no other VDIs and beside 1,000. Then what
+# looks at the whole cluster.
 scenario_commands() {
   local others i
   calm_cluster
   for others in 0 "$(pick 100 1000)"; do
-    for ((i = 0; i < others; i++)); do route POST "" "{\"name\":\"other$i\",\"size\":1048576}" >/dev/null; done
+    for ((i = 0; i < others; i++)); do route POST /v1/vdis "{\"name\":\"other$i\",\"size\":1048576}" >/dev/null; done
     for i in $others-{1..5}; do
       cost "nothing-$others" sheep --version
       cost "create-$others" sheep vdi create "c$i" 10G
-      cost "create-route-$others" route POST "" "{\"name\":\"r$i\",\"size\":10737418240}"
+      cost "create-route-$others" route POST /v1/vdis "{\"name\":\"r$i\",\"size\":10737418240}"
       cost "snapshot-$others" sheep vdi snapshot "c$i" -s s
-      cost "snapshot-route-$others" route POST "/r$i/snapshots" '{"tag":"s"}'
+      cost "snapshot-route-$others" route POST "/v1/vdis/r$i/snapshots" '{"tag":"s"}'
       cost "clone-$others" sheep vdi clone "c$i" -s s "clone$i"
       cost "rollback-$others" sheep vdi rollback "c$i" -s s -f
       cost "resize-$others" sheep vdi resize "c$i" 20G
       cost "info-$others" sheep vdi info "c$i"
-      cost "info-route-$others" route GET "/r$i"
+      cost "info-route-$others" route GET "/v1/vdis/r$i"
+      cost "rename-$others" sheep vdi rename "clone$i" "renamed$i"
+      cost "delete-$others" sheep vdi delete "renamed$i" -f
+      cost "undelete-$others" sheep vdi undelete "renamed$i"
+      cost "delete-route-$others" route DELETE "/v1/vdis/renamed$i"
+    done
+    for i in 1 2 3; do
       cost "list-$others" sheep vdi list
-      cost "delete-$others" sheep vdi delete "clone$i" -f
+      cost "list-route-$others" route GET /v1/vdis
+      cost "status-$others" sheep status
+      cost "page-$others" route GET /
+      cost "metrics-$others" route GET /metrics
     done
   done
 }
@@ -89,42 +111,55 @@ scenario_thin() {
     done
     cost "import-$gib" import_disk "$W/thin.raw" "thin$gib"
     for format in raw qcow2; do cost "export-$format-$gib" export_disk "thin$gib" $format; done
-    offer "thin$gib"
-    cost "map-$gib" qemu-img map --output=json "$offered"
-    cost "convert-$gib" qemu-img convert -O raw "$offered" "$W/converted"
+    serve_disk "thin$gib"
+    cost "map-$gib" qemu-img map --output=json "$disk_uri"
+    cost "convert-$gib" qemu-img convert -O raw "$disk_uri" "$W/converted"
     must "the copy is right" qemu-img compare -f raw -F raw "$W/thin.raw" "$W/converted"
-    if is_sheep; then cost "stream-$gib" sheep vdi read "thin$gib"; else cost "stream-$gib" nbdcopy "$offered" -; fi
+    if is_sheep; then cost "stream-$gib" sheep vdi read "thin$gib"; else cost "stream-$gib" nbdcopy "$disk_uri" -; fi
     rm "$W/thin.raw" "$W/converted"
   done
   must "an empty disk" empty_disk empty 1T
-  offer empty
-  cost map-empty qemu-img map --output=json "$offered"
-  cost trim-empty fio --name=trim --ioengine=nbd --uri="$offered" --rw=trim --bs=1g --size=100g
+  serve_disk empty
+  cost map-empty qemu-img map --output=json "$disk_uri"
+  cost trim-empty fio --name=trim --ioengine=nbd --uri="$disk_uri" --rw=trim --bs=1g --size=100g
 }
 
 # Fully written disks of 10 and 100 MiB.
 scenario_copies() {
-  local mib archive=$W/archive
+  local mib i archive=$W/archive
   calm_cluster
+  (umask 077 && head -c 32 /dev/urandom >"$W/key")
   for mib in 10 100; do
     head -c ${mib}M /dev/urandom >"$W/full.raw"
     cost "import-$mib" import_disk "$W/full.raw" "full$mib"
     cost "export-$mib" export_disk "full$mib" raw
     must "an empty disk" empty_disk "nbd$mib" ${mib}M
-    offer "nbd$mib"
-    cost "nbdcopy-to-$mib" nbdcopy --flush "$W/full.raw" "$offered"
-    cost "nbdcopy-from-$mib" nbdcopy "$offered" null:
+    serve_disk "nbd$mib"
+    cost "nbdcopy-to-$mib" nbdcopy --flush "$W/full.raw" "$disk_uri"
+    cost "nbdcopy-from-$mib" nbdcopy "$disk_uri" null:
     is_sheep || continue
     must "a snapshot" sheep vdi snapshot "full$mib" -s s
     cost "full-clone-$mib" sheep vdi clone "full$mib" -s s "copy$mib" --copy
     cost "check-$mib" sheep vdi check "copy$mib"
     mkdir -m 700 "$archive"
     cost "backup-$mib" sheep backup run "$archive" "full$mib"
+    sleep 1 # a run waits until its snapshots can have a new tag
     cost "backup-unchanged-$mib" sheep backup run "$archive" "full$mib"
     cost "backup-check-$mib" sheep backup check "$archive"
     cost "restore-$mib" sheep backup restore "$archive" "full$mib" "restored$mib"
-    rm -r "$archive"
+    cost "backup-file-$mib" sheep vdi backup "full$mib" -s s "$W/full.bak"
+    cost "restore-file-$mib" sheep vdi restore "file$mib" "$W/full.bak"
+    cost "import-encrypted-$mib" sheep vdi import "$W/full.raw" "secret$mib" --encrypt --key-file "$W/key"
+    cost "export-encrypted-$mib" sheep vdi export "secret$mib" "$W/secret.raw" --key-file "$W/key"
+    rm -r "$archive" "$W/full.bak" "$W/secret.raw"
   done
+  is_sheep || return 0
+  mkdir -m 700 "$archive"
+  for i in {1..10}; do must "a disk" empty_disk "idle$i" 1G; done
+  must "a first backup" sheep backup run "$archive" idle{1..10}
+  sleep 1
+  cost backup-unchanged-ten sheep backup run "$archive" idle{1..10}
+  rm -r "$archive"
 }
 
 # Writes in sequence at depth 16, aligned and 512 bytes off, as in a partition at sector 63.
@@ -132,11 +167,11 @@ scenario_misaligned() {
   local size offset turn
   calm_cluster
   must "a disk" empty_disk disk 1G
-  offer disk
+  serve_disk disk
   for turn in 1 2 3; do
     for size in 4k 64k; do
       for offset in 0 512; do
-        cost "$size-off-$offset" fio --name=write --ioengine=nbd --uri="$offered" --rw=write --bs=$size --offset=$offset \
+        cost "$size-off-$offset" fio --name=write --ioengine=nbd --uri="$disk_uri" --rw=write --bs=$size --offset=$offset \
           --iodepth=16 --number_ios="$([ $size = 4k ] && echo 4000 || echo 800)" --end_fsync=1
       done
     done
