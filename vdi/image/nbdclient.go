@@ -75,7 +75,11 @@ type nbdClient struct {
 	ended chan struct{} // closed when the connection is
 	parts sync.Mutex    // held by a write that covers a part of a block
 
-	mu      sync.Mutex // guards what follows; held while sending
+	// sending is held while a request is written. The receiver must not wait for it: a server may
+	// read no request until its reply is taken.
+	sending sync.Mutex
+
+	mu      sync.Mutex // guards what follows
 	pending map[uint64]*nbdRequest
 	cookie  uint64
 	changes bool // it has sent something other than reads
@@ -106,6 +110,7 @@ func dialNBD(ctx context.Context, uri string) (*nbdClient, error) {
 	}
 	network, address := "tcp", net.JoinHostPort(u.Hostname(), cmp.Or(u.Port(), nbdPort))
 	if u.Scheme == "nbd+unix" {
+		u.RawQuery = strings.ReplaceAll(u.RawQuery, "+", "%2B") // as in QEMU, it is no space
 		network, address = "unix", u.Query().Get("socket")
 	}
 	conn, err := (&net.Dialer{Timeout: nbdGreetingMax}).DialContext(ctx, network, address)
@@ -131,9 +136,9 @@ func dialNBD(ctx context.Context, uri string) (*nbdClient, error) {
 // client that leaves earlier.
 func (c *nbdClient) close() {
 	defer time.AfterFunc(nbdPartingMax, func() { c.conn.Close() }).Stop()
-	c.mu.Lock()
+	c.sending.Lock()
 	c.conn.Write(append(be.AppendUint32(be.AppendUint32(nil, nbdRequestMagic), nbdCmdDisconnect), make([]byte, 20)...))
-	c.mu.Unlock()
+	c.sending.Unlock()
 	<-c.ended
 }
 
@@ -201,19 +206,30 @@ func (c *nbdClient) do(ctx context.Context, r *nbdRequest) error {
 	}
 }
 
-func (c *nbdClient) send(r *nbdRequest) error {
+// register gives a request its cookie.
+func (c *nbdClient) register(r *nbdRequest) (cookie uint64, err error) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if c.failed != nil {
-		return c.failed
+		return 0, c.failed
 	}
 	c.cookie++
 	c.pending[c.cookie], c.changes = r, c.changes || r.command != nbdCmdRead
 	if len(c.pending) == 1 || c.changes {
 		c.renewDeadline()
 	}
+	return c.cookie, nil
+}
+
+func (c *nbdClient) send(r *nbdRequest) error {
+	cookie, err := c.register(r)
+	if err != nil {
+		return err
+	}
+	c.sending.Lock()
+	defer c.sending.Unlock()
 	head := be.AppendUint32(be.AppendUint32(nil, nbdRequestMagic), uint32(r.command)) // no flags
-	request := net.Buffers{be.AppendUint32(be.AppendUint64(be.AppendUint64(head, c.cookie), r.off), r.length)}
+	request := net.Buffers{be.AppendUint32(be.AppendUint64(be.AppendUint64(head, cookie), r.off), r.length)}
 	if r.command == nbdCmdWrite {
 		request = append(request, r.data)
 	}

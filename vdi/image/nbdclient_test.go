@@ -3,7 +3,9 @@ package image
 import (
 	"bytes"
 	"io"
+	"net"
 	"testing"
+	"time"
 )
 
 func FuzzNBDHandshake(f *testing.F) {
@@ -29,4 +31,26 @@ func FuzzNBDHandshake(f *testing.F) {
 			t.Errorf("no request fits %+v", e)
 		}
 	})
+}
+
+// A server that handles one request at a time reads no write until its reply to a read is taken.
+func TestNBDReplyIsTakenWhileAWriteIsSent(t *testing.T) {
+	conn, server := net.Pipe()
+	defer server.Close()
+	server.SetDeadline(time.Now().Add(time.Minute))
+	c := &nbdClient{conn: conn, ended: make(chan struct{}), pending: map[uint64]*nbdRequest{}}
+	c.blockMin, c.dataMax, c.size = 1, nbdDataMax, 1<<20
+	go c.receive()
+	read, header := make(chan error, 1), make([]byte, 28)
+	go func() { read <- c.readAt(t.Context(), make([]byte, 64<<10), 0) }()
+	io.ReadFull(server, header)
+	reply := append(be.AppendUint32(be.AppendUint32(nil, nbdReplyMagic), 0), header[8:16]...)
+	go c.writeAt(t.Context(), make([]byte, 4096), 0)
+	io.ReadFull(server, header)
+	if _, err := server.Write(append(reply, make([]byte, 64<<10)...)); err != nil {
+		t.Fatal("the client takes no reply:", err)
+	}
+	if err := <-read; err != nil {
+		t.Error(err)
+	}
 }

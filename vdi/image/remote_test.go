@@ -31,7 +31,7 @@ func TestRawExportOpensWithoutItsFirstSector(t *testing.T) {
 // Data and holes meet inside the server's blocks. It is slow, so their writes overlap.
 func TestExportToAServerWithLargeBlocks(t *testing.T) {
 	workshop(t, "nbdkit")
-	target, socket := "target", filepath.Join(t.TempDir(), "s")
+	target, socket := "target", filepath.Join(t.TempDir(), "a+b")
 	want := make([]byte, 8*chunkBytes)
 	ranges := [][2]int64{{chunkBytes + 4096, 8192}, {3*chunkBytes - 8192, 4096}, {5 * chunkBytes, 4096}}
 	for _, r := range ranges {
@@ -49,7 +49,7 @@ func TestExportToAServerWithLargeBlocks(t *testing.T) {
 		}
 		return err
 	}
-	if err := disk.ToServer(t.Context(), socketURI(socket, ""), silent); err != nil {
+	if err := disk.ToServer(t.Context(), "nbd+unix:///?socket="+socket, silent); err != nil {
 		t.Fatal(err)
 	}
 	if got, err := os.ReadFile(target); err != nil || !bytes.Equal(got, want) {
