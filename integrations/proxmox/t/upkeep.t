@@ -99,6 +99,12 @@ subtest 'changes' => sub {
     status();
     is_deeply(settings($first), { guest => 'lab.100' }, 'none, and the tag no-mirror');
     is_deeply(settings($second), \%by_hand, "an operator's values stay");
+    {
+        local $scfg->{'sheepdog-snapshots'} = '1 daily';
+        status();
+        ok(scalar(grep { / -f .*snapshots=1 daily/ } @commands), 'a rule after none may delete too');
+    }
+    status();
 
     $plugin->rename_volume($scfg, 's', $first, 101);
     put('lxc/101.conf', 'rootfs: s:vm-101-disk-0,size=1M');

@@ -110,7 +110,7 @@ my sub setting_steps($scfg, $info, $row, $mirrored) {
     delete @changes{ grep { obstacle($info, $_) } keys %changes };
 
     # A shorter rule deletes snapshots. Nobody can confirm that here: the changed option does.
-    my %force = $row->{settings}{snapshots} && $changes{snapshots} ? (snapshots => ['-f']) : ();
+    my %force = $changes{snapshots} ? (snapshots => ['-f']) : ();
     my %steps = map {
         $_ => [['vdi set', ($force{$_} // [])->@*, $row->{name}, "$_=$changes{$_}"]]
     } keys %changes;
