@@ -193,7 +193,8 @@ func (s *Server) getMap(_ http.ResponseWriter, r *http.Request) (any, error) {
 	if q.Has("vdi") {
 		m = m.Family(q.Get("vdi"))
 	}
-	if m = visible(r.Context(), m); q.Get("brief") == "1" {
+	m = visible(r.Context(), m)
+	if q.Get("brief") == "1" {
 		m = m.Brief()
 	}
 	return m, s.maySee(r.Context(), "getMap", q.Get("vdi"))

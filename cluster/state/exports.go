@@ -384,7 +384,8 @@ func (e *edit) keepExports() *Error {
 
 func (m *Map) checkExports() error {
 	for i, x := range m.Exports {
-		if x == nil || !uuidText().MatchString(x.UUID) || i > 0 && m.Exports[i-1].UUID >= x.UUID {
+		valid := x != nil && uuidText().MatchString(x.UUID)
+		if !valid || i > 0 && m.Exports[i-1].UUID >= x.UUID {
 			return fmt.Errorf("export %d is missing, or out of order", i)
 		}
 		if v := m.VDI(x.Vid); v == nil || v.State == Deleted || v.ExportUUID != x.UUID || len(x.Hosts) == 0 {

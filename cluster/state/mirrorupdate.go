@@ -135,7 +135,8 @@ func (c *MirrorUpdate) check() error {
 				return err
 			}
 		}
-		if !mirrorID().MatchString(x.ID) || x.Origin == "" || len(x.Origin) > wordBytesMax || ids[x.ID] || names[x.Name] {
+		complete := mirrorID().MatchString(x.ID) && x.Origin != "" && len(x.Origin) <= wordBytesMax
+		if !complete || ids[x.ID] || names[x.Name] {
 			return refuse(Invalid, "VDI %s of mirror set %s is listed twice, or lacks its id or its origin", x.Name, c.Set)
 		}
 		ids[x.ID], names[x.Name] = true, true

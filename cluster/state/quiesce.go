@@ -380,7 +380,12 @@ func OneLine(text string) string {
 // checkQuiesce refuses requests that Apply could not continue.
 func (m *Map) checkQuiesce() error {
 	for _, v := range m.VDIs {
-		if q := v.Quiesce; q != nil && (v.State > Closing || q.Step > QuiesceOver || q.Snapshot == v.Vid || !guestName().MatchString(q.Guest)) {
+		q := v.Quiesce
+		if q == nil {
+			continue
+		}
+		possible := v.State <= Closing && q.Step <= QuiesceOver && q.Snapshot != v.Vid
+		if !possible || !guestName().MatchString(q.Guest) {
 			return fmt.Errorf("VDI %06x has an invalid request to freeze guest %.60q", v.Vid, q.Guest)
 		}
 	}
