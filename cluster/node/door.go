@@ -24,7 +24,7 @@ func (n *Node) Door() *door.Door { return n.door }
 //
 //	node                                  on loopback   on a network
 //	Config.Insecure                       everybody     everybody
-//	new, or created on loopback           the door      refused, unless it is secure
+//	new, or created on loopback           the door      refused, unless it requires TLS
 //	created on a network, or by 0.11.1    everybody     everybody
 //
 // The last row keeps existing nodes and their guests running. Config.Users closes it on loopback.
@@ -34,15 +34,17 @@ func (n *Node) openDoor() error {
 	}
 	id, loopback := n.dir.get(), trust.Loopback(n.cfg.Listen)
 	isNew := id.Cluster == "" && !id.Replacing
-	exposed := !loopback && !n.cfg.Insecure && n.trust.Mode() == state.SecurityOff
+	mode, networked := n.trust.Mode(), !loopback && !n.cfg.Insecure
 	switch {
-	case exposed && isNew:
+	case networked && isNew && mode == state.SecurityOff:
 		return fmt.Errorf("it would listen on %s, and %w: use --secure, or --insecure to accept the risk", n.cfg.Listen, ErrExposed)
-	case exposed && id.Private:
-		return fmt.Errorf("it would listen on %s, and %w: first secure its cluster on loopback with `sheep cluster secure`, "+
+	case networked && id.Private && mode < state.RequireTLS:
+		return fmt.Errorf("it would listen on %s, and %w: first secure its cluster on loopback, up to `sheep cluster secure require`, "+
 			"or use --insecure to accept the risk", n.cfg.Listen, ErrExposed)
 	}
-	if (isNew || id.Replacing) && id.Private != loopback {
+	// Once it is on a network, a step back to prefer must not keep it from starting.
+	settles := isNew || id.Replacing || networked
+	if settles && id.Private != loopback {
 		if err := n.dir.change(func(id *identity) { id.Private = loopback }); err != nil {
 			return err
 		}
