@@ -194,6 +194,21 @@ func TestH8RescueAltersUncertainSnapshots(t *testing.T) {
 	}
 }
 
+// Copies of the lost nodes may return with writes of which the survivor knows nothing.
+func TestRollbackAfterARescueIsNoRepeat(t *testing.T) {
+	p := newPair(t, 12)
+	p.snapshot("vm", "s")
+	back := Rollback{Name: "vm", Snap: "s"}
+	p.do(Command{Rollback: &back})
+	m, err := p.m.Rescued(Rescue{Survivors: []NodeID{p.a.Node}, Sure: p.m.Index}, "new")
+	if err != nil {
+		t.Fatal(err)
+	}
+	if before, after := p.m.repeats(back), m.repeats(back); !before || after {
+		t.Errorf("the rollback is skipped before the rescue: %v; after it: %v", before, after)
+	}
+}
+
 // One group of two has reported a snapshot collected when it is set back.
 func TestH7ForceVoidsReports(t *testing.T) {
 	m, all := cluster(t, 2, 2, 2)

@@ -151,6 +151,7 @@ func (m *Map) Rescued(r Rescue, suffix string) (*Map, error) {
 		if e.m.VDI(v.Vid).State == Closing {
 			e.giveUp(v.Vid)
 		}
+		e.mayBeWritten(e.m.VDI(v.Vid)) // the lost history may have had a writer
 	}
 	if err := e.ended(&Ended{Members: all}); err != nil {
 		return nil, err
