@@ -91,8 +91,8 @@ func (e *edit) forgetNames(v *VDI, which func(name string) bool) {
 	}
 	v = e.vdi(v.Vid)
 	v.Attributes = slices.Clone(v.Attributes)
-	if names := slices.DeleteFunc(formerNames(v.Attributes), which); len(names) > 0 {
-		v.Attributes[i].Value = []byte(strings.Join(names, "/"))
+	if value := strings.Join(slices.DeleteFunc(formerNames(v.Attributes), which), "/"); value != "" {
+		v.Attributes[i].Value = []byte(value)
 	} else {
 		v.Attributes = slices.Concat(v.Attributes[:i], v.Attributes[i+1:]) // nil if none is left
 	}

@@ -99,3 +99,14 @@ func TestFullSetTakesNoReplacement(t *testing.T) {
 		t.Errorf("%v is reported", got)
 	}
 }
+
+// An empty value would differ from the one that a node reads from a stored map.
+func TestForgottenNamesLeaveNoEmptyAttribute(t *testing.T) {
+	m := withMirroredTenant(t, 12, SetTenant{})
+	m, _ = must(t, m, attribute("db", formerNamesAttribute, "web/"))
+	m = asAnn(t, m, "+create web")
+	m, _ = must(t, m, vdiSetting("web", MirrorSetting, ""))
+	if left := m.Working("db").Attributes; left != nil {
+		t.Errorf("the attributes are %q", left)
+	}
+}
