@@ -70,6 +70,7 @@ func (g *Group) StageDeferred(e *Entry) bool {
 	g.countDeferred(e, 1)
 	s.counters.staged.Add(1)
 	s.sync.turns.small.Store(true)
+	s.sync.journalTurns.staged(e)
 	return true
 }
 

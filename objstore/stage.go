@@ -13,15 +13,24 @@ import (
 // file first. Neither e nor what it points to is kept. At a bound (journal,
 // unsynced bytes, space that a checkpoint will return) Stage waits; see Pressure for how to avoid
 // that. On an error nothing was staged.
-func (g *Group) Stage(e *Entry) error { return g.stage(e, (*Store).Space) }
+func (g *Group) Stage(e *Entry) error { return g.stage(e, (*Store).Space, g.s.journal.waitRoom) }
 
 // StagePromised is Stage for an entry that another node has numbered, relying on an earlier value
-// of Space. It may use the margin of inodes.
+// of Space. It may use the margin of inodes. Pressure comes too late for such an entry, so it gets
+// ErrWouldBlock if the journal is full. The caller then releases its locks, and calls AwaitJournal.
 func (g *Group) StagePromised(e *Entry) error {
-	return g.stage(e, func(s *Store) Space { return s.Space().withMargin() })
+	return g.stage(e, func(s *Store) Space { return s.Space().withMargin() }, func() error {
+		if g.s.disk.stuck.Load() { // no checkpoint can make room, so waitRoom soon reports that
+			return g.s.journal.waitRoom()
+		}
+		return ErrWouldBlock
+	})
 }
 
-func (g *Group) stage(e *Entry, space func(*Store) Space) error {
+// AwaitJournal returns when the journal has room, or the next entry will get an error.
+func (s *Store) AwaitJournal() { _ = s.journal.waitRoom() }
+
+func (g *Group) stage(e *Entry, space func(*Store) Space, waitRoom func() error) error {
 	if err := e.Validate(); err != nil {
 		return err
 	}
@@ -42,7 +51,7 @@ func (g *Group) stage(e *Entry, space func(*Store) Space) error {
 		if !errors.Is(err, errNoRoom) {
 			return err
 		}
-		if err := g.s.journal.waitRoom(); err != nil {
+		if err := waitRoom(); err != nil {
 			return err
 		}
 	}

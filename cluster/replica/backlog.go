@@ -80,7 +80,9 @@ func (g *group) drainBacklog() {
 			if en, ok := entryIn(p.f); ok {
 				g.load(&en)
 			}
-			g.take(p.c, p.f, true, &b)
+			for g.e.ctx.Err() == nil && !g.take(p.c, p.f, true, &b) {
+				g.awaitJournal()
+			}
 		}
 		p.f.Release()
 		g.e.backlogRoom.Release(p.cost)
@@ -91,5 +93,15 @@ func (g *group) drainBacklog() {
 		if !more || n%backlogBatch == 0 {
 			b.End()
 		}
+	}
+}
+
+// awaitJournal waits until the group's journal has room. mu is not held.
+func (g *group) awaitJournal() {
+	g.mu.Lock()
+	store := g.local.store
+	g.mu.Unlock()
+	if store != nil {
+		store.AwaitJournal()
 	}
 }

@@ -28,8 +28,8 @@ func (e *Engine) fromPrimary(c *wire.Conn, f *wire.Frame, b *wire.Batch) {
 	}
 }
 
-// take handles a message from a primary. Unless mayWait is set, it returns false for one that would
-// read the drive, and leaves it unhandled (R29).
+// take handles a message from a primary. It returns false, and leaves it unhandled, if the journal
+// is full, or if it would read the drive and mayWait is not set (R29).
 func (g *group) take(c *wire.Conn, f *wire.Frame, mayWait bool, b *wire.Batch) bool {
 	switch f.Kind {
 	case wire.KindAppend:
@@ -180,7 +180,10 @@ func (g *group) append(c *wire.Conn, f *wire.Frame, mayWait bool, b *wire.Batch)
 				en.free()
 				return false
 			}
-		} else if err := g.local.data.StagePromised(&en.Entry); err != nil {
+		} else if err := g.local.data.StagePromised(&en.Entry); err == objstore.ErrWouldBlock {
+			en.free()
+			return false
+		} else if err != nil {
 			en.free()
 			g.deny(c, f, statusOf(err), []byte(err.Error()), b)
 			return true
