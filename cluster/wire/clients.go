@@ -36,7 +36,7 @@ const (
 	FlagSoon = FlagMark // which only reads have
 	// Of a write: its VDI has few changes under way, and little unflushed data (R42).
 	FlagLight = FlagOwn // which only reads have
-	FlagMore = 1        // KindUnitList answers, KindMap: more follows
+	FlagMore  = 1       // KindUnitList answers, KindMap: more follows
 	// Of a reader's request: it is refused if IO.Vid has become a snapshot.
 	FlagWorking = FlagAgain // which only changes have
 )
