@@ -4,7 +4,6 @@ import (
 	"time"
 
 	"github.com/sheepdog-go/sheepdog/cluster/wire"
-	"github.com/sheepdog-go/sheepdog/internal/invariant"
 )
 
 // While writes wait for a missing copy (R10), a read of a bad block waits for it too (R34), so its
@@ -34,27 +33,18 @@ func readIDOf(r *wire.Request) readID {
 	return readID{r.IO.Key, r.IO.Gen, r.IO.Vid, r.IO.Off, r.IO.Len}
 }
 
-// awaitsMissing reports whether requests for bad blocks wait for a missing copy. mu is held.
-func (l *leading) awaitsMissing() bool {
-	invariant.Held(&l.mu)
-	return l.low() && l.expectsCopy()
-}
-
-// noteBadRead begins a pause if a request is a read that waits for a missing copy. mu is held.
-func (l *leading) noteBadRead(r *wire.Request) {
-	if r.Kind != wire.KindRead || !l.awaitsMissing() {
-		return
-	}
-	if l.badReads == nil {
-		l.badReads = badReads{}
+// note begins the pause of a read.
+func (reads *badReads) note(r *wire.Request) {
+	if *reads == nil {
+		*reads = badReads{}
 	}
 	now := time.Now()
-	x, known := l.badReads[readIDOf(r)]
+	x, known := (*reads)[readIDOf(r)]
 	if !known {
 		x.since = now
 	}
 	x.next = now.Add(min(max(now.Sub(x.since), badReadPauseMin), badReadPauseMax))
-	l.badReads[readIDOf(r)] = x
+	(*reads)[readIDOf(r)] = x
 }
 
 // pausesRead reports whether the next try of a read is not due yet. mu is held.

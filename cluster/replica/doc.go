@@ -127,7 +127,7 @@
 //	               findshards.go
 //	disputes       flushed.go  dispute.go  settle.go  rival.go  lostblocks.go  unchecked.go
 //	check, repair  check.go  mend.go  checktables.go  rot.go  repair.go  source.go  damage.go
-//	               writeoff.go  badreads.go
+//	               writeoff.go  badblock.go  badreads.go  and the package internal/badblock
 //	encoded data   encodedread.go  smallread.go  decode.go  shardcalls.go  notices.go  holdernode.go
 //	for jobs       runtime.go  tenure.go  append.go  coder.go
 //

@@ -2,7 +2,6 @@ package replica
 
 import (
 	"context"
-	"errors"
 
 	"github.com/sheepdog-go/sheepdog/cluster/state"
 	"github.com/sheepdog-go/sheepdog/cluster/wire"
@@ -12,25 +11,25 @@ import (
 // While a group lacks copies, a node that is no target keeps its older one (R21). It is neither
 // resynced nor offered meanwhile, so the primary asks it before a request fails (R34).
 
-// healFromKept reports whether such a copy has repaired a block that is bad on all members.
-func (l *leading) healFromKept(bad *objstore.BlockError) bool {
+// healFromKept has such a copy repair a block that is bad on all members, or returns errNoCopy.
+func (l *leading) healFromKept(bad *objstore.BlockError) error {
 	l.mu.Lock()
 	m, sg := l.e.agreed(), l.agree
-	if !l.serves() || errors.Is(bad, objstore.ErrDamaged) {
+	if !l.serves() {
 		l.mu.Unlock()
-		return false
+		return errNoCopy
 	}
 	mine := l.where()
 	l.mu.Unlock()
 	for _, c := range sg.Old {
 		if b := m.Current(c.Node); c.Term > 0 && !isTarget(sg.Target, c.Node) && m.InService(b) && l.healFrom(b, mine, bad) {
-			return true
+			return nil
 		}
 	}
-	return false
+	return errNoCopy
 }
 
-// healFrom is healFromKept for one node.
+// healFrom reports whether one node has repaired the block.
 func (l *leading) healFrom(b state.Member, mine *wire.Position, bad *objstore.BlockError) bool {
 	ctx, cancel := context.WithTimeout(l.e.ctx, callLimit)
 	defer cancel()

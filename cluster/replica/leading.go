@@ -28,22 +28,21 @@ type leading struct {
 	askedSkipped time.Time // when skipped members were asked last (skipped.go)
 
 	waiting
-	hold     hold                 // of writes, for drives that do not keep up (pressure.go)
-	pauses   map[objstore.Key]int // of writes to objects (pause.go)
-	repairs  repairs
-	badReads badReads
-	// olderSince is when a request first waited for an older copy to repair its block.
-	olderSince time.Time
-	repaired   uint64            // the last entry that repaired a block
-	offers     map[uint32]*offer // by node: the last one that needed an examination
-	coder      Coder             // nil: the pool has no code
-	encoded    moment            // when blocks were last encoded
-	flushes    flushState
-	durable    uint64 // on every in-sync replica, surviving a power cut
-	told       uint64 // the commit point the replicas were last told
-	lazy       bool   // they are told by the next tick
-	leaseOut   bool   // answers wait for our lease
-	scratch    []byte // for encoding what is sent
+	hold      hold                 // of writes, for drives that do not keep up (pressure.go)
+	pauses    map[objstore.Key]int // of writes to objects (pause.go)
+	repairs   repairs
+	badReads  badReads
+	olderWait olderWait
+	repaired  uint64            // the last entry that repaired a block
+	offers    map[uint32]*offer // by node: the last one that needed an examination
+	coder     Coder             // nil: the pool has no code
+	encoded   moment            // when blocks were last encoded
+	flushes   flushState
+	durable   uint64 // on every in-sync replica, surviving a power cut
+	told      uint64 // the commit point the replicas were last told
+	lazy      bool   // they are told by the next tick
+	leaseOut  bool   // answers wait for our lease
+	scratch   []byte // for encoding what is sent
 
 	flushedDue bool // it is in due.flushed
 	unguarded  bool // the takeover found data without a record of a flush

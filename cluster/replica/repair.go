@@ -4,117 +4,13 @@ import (
 	"errors"
 	"fmt"
 	"slices"
-	"time"
 
 	"github.com/sheepdog-go/sheepdog/cluster/health"
 	"github.com/sheepdog-go/sheepdog/cluster/replica/internal/copier"
 	"github.com/sheepdog-go/sheepdog/cluster/stall"
-	"github.com/sheepdog-go/sheepdog/cluster/state"
 	"github.com/sheepdog-go/sheepdog/cluster/wire"
-	"github.com/sheepdog-go/sheepdog/internal/invariant"
 	"github.com/sheepdog-go/sheepdog/objstore"
 )
-
-// repair answers a request that met a bad block of ours. The block comes from an in-sync replica
-// and is written again on all, as an ordered entry of the group (store rule 12). Then the request
-// is done anew. It fails only if the block is bad on all in-sync replicas (invariant 8). Any other
-// failure of the repair says nothing of the other copies, so the request waits. mu is held.
-func (l *leading) repair(r *wire.Request, v *view, bad *objstore.BlockError) {
-	invariant.Held(&l.mu)
-	waits := l.awaitsFiles(bad) || l.awaitsMissing()
-	if !waits { // otherwise the request comes again and again
-		l.e.log.Warn("a request found a bad block", "group", l.id, "error", bad,
-			"next", "run `sheep cluster check`; replace the drive if this repeats")
-	}
-	l.fetch(r)
-	places := l.e.disks.loader(l.local.store).repairs
-	l.e.wg.Go(func() {
-		places <- struct{}{}
-		err := l.heal(bad)
-		if errors.Is(err, errNoCopy) && !waits && errors.Is(bad, objstore.ErrDamaged) && r.Kind != wire.KindRead && r.Kind != wire.KindExtents {
-			err = l.healObject(bad.Key)
-		}
-		<-places
-		if errors.Is(err, errNoCopy) && l.healFromKept(bad) {
-			err = nil
-		}
-		if errors.Is(err, errNoRoom) && r.Kind == wire.KindRead {
-			err = l.readAround(r, v)
-		}
-		var b wire.Batch
-		l.mu.Lock()
-		l.fetched(r)
-		switch {
-		case err == nil:
-			l.handleParked(r, &b)
-		case !l.serves():
-			l.refuse(r, wire.StatusNotPrimary, &b)
-		case !l.e.cfg.Leased(): // invariant 4: another may have been the primary meanwhile
-			l.refuse(r, wire.StatusBehind, &b)
-		case errors.Is(err, errRead):
-			l.answerRead(r, &b)
-		case l.local.store.Err() != nil:
-			l.fail(r, l.local.store.Err(), &b)
-		case errors.Is(err, errNoRoom):
-			r.Message = bad.Error()
-			l.refuse(r, wire.StatusNoSpace, &b)
-		case errors.Is(err, errNoCopy) && !waits && !l.awaitsMissing() && !l.awaitsOlder():
-			l.e.log.Error("cannot repair a bad block", "group", l.id, "object", bad.Key.String(), "block", bad.Block, "error", err,
-				"next", "run `sheep cluster check`")
-			r.Message = bad.Error()
-			l.refuse(r, wire.StatusBad, &b)
-		default:
-			l.e.log.sparsely("bad blocks are waiting for repair", l.node(), l.id, err)
-			// The store remembers lost tables, so those tries do not strain the drive.
-			if errors.Is(err, errNoCopy) && !errors.Is(bad, objstore.ErrDamaged) {
-				l.noteBadRead(r)
-			}
-			l.refuse(r, wire.StatusBehind, &b)
-		}
-		l.mu.Unlock()
-		b.End()
-	})
-}
-
-// awaitsFiles reports whether requests for a lost object wait for an older copy, however long that
-// takes. With many files missing, errors would end most guests only because nodes have started
-// in the wrong order. mu is held.
-func (l *leading) awaitsFiles(bad *objstore.BlockError) bool {
-	return errors.Is(bad, objstore.ErrDamaged) && l.expectsFiles()
-}
-
-// expectsFiles is awaitsFiles for any lost object. mu is held.
-func (l *leading) expectsFiles() bool {
-	return l.serves() && (!l.local.store.Listed() || l.local.store.MissesMany()) && l.expectsCopy()
-}
-
-// expectsCopy reports whether a copy that is not in sync may return. mu is held.
-func (l *leading) expectsCopy() bool {
-	mayReturn := func(c state.OldCopy) bool { return c.Term > 0 && !l.e.agreed().Node(c.Node).Removed }
-	return l.namesGone || slices.ContainsFunc(l.agree.Old, mayReturn)
-}
-
-// olderWait is how long requests for lost blocks wait for the resync of an older copy. It is
-// limited because that resync may never end, as on a full drive.
-const olderWait = 20 * time.Second
-
-// awaitsOlder reports whether an older copy has returned, which may soon repair what is bad on all
-// in-sync replicas (R34). mu is held.
-func (l *leading) awaitsOlder() bool {
-	invariant.Held(&l.mu)
-	m := l.e.agreed()
-	returned := func(c state.OldCopy) bool {
-		return c.Term > 0 && slices.Contains(l.agree.Target, c.Node) && m.InService(m.Current(c.Node))
-	}
-	if !slices.ContainsFunc(l.agree.Old, returned) {
-		l.olderSince = time.Time{}
-		return false
-	}
-	if l.olderSince.IsZero() {
-		l.olderSince = time.Now()
-	}
-	return time.Since(l.olderSince) < olderWait
-}
 
 // What a repair that did not happen says of the block.
 var (

@@ -18,18 +18,6 @@ import (
 // has the LSN of its last entry, so that ages stay true, and no term, so that it equals no other.
 func isWrittenOff(version wire.Number) bool { return version.Term == 0 && version.LSN != 0 }
 
-// repairsFirst takes over a change of an object whose tables are lost here. The change would be
-// acknowledged, and could not be read. mu is held.
-func (l *leading) repairsFirst(r *wire.Request, v *view) bool {
-	key := objstore.Key(r.IO.Key)
-	if !l.local.data.ObjectDamaged(key) {
-		return false
-	}
-	first, _ := blocksOf(&r.IO)
-	l.repair(r, v, &objstore.BlockError{Group: objstore.GroupID(l.id), Key: key, Vid: r.IO.Vid, Block: first, Err: objstore.ErrDamaged})
-	return true
-}
-
 // purpose says what a lost object is needed for.
 type purpose uint8
 

@@ -74,6 +74,7 @@ var floors = []struct {
 	{"cluster/wire", []string{"cluster/beat", "cluster/state"}},
 	{"cluster/stall", []string{"cluster/health", "cluster/beat", "cluster/state"}},
 	{"cluster/holder", []string{"cluster/events", "cluster/stall", "cluster/health", "cluster/beat", "cluster/wire", "cluster/state", "objstore"}},
+	{"cluster/replica/internal/badblock", nil},
 	{"cluster/replica/internal/copier", []string{"cluster/wire", "objstore"}},
 	{"cluster/replica/internal/numbering", []string{"cluster/wire"}},
 	{"cluster/replica/internal/takeover", []string{"cluster/replica/internal/numbering", "cluster/wire"}},
