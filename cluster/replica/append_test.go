@@ -92,7 +92,7 @@ func TestAppendNumbersAfterAPause(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		lone := newLone(t, 1, true)
 		l := lone.g.served()
-		resume, err := l.pause(t.Context(), 0)
+		resume, err := l.tenure.pause(t.Context(), 0)
 		if err != nil {
 			t.Fatal(err)
 		}

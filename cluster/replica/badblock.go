@@ -36,15 +36,15 @@ func (l *leading) repair(r *wire.Request, v *view, bad *objstore.BlockError) {
 			var err error
 			switch c.Tried {
 			case badblock.FromMembers:
-				err = l.heal(bad)
+				err = l.healer.heal(bad)
 			case badblock.ReplaceObject:
-				err = l.healObject(bad.Key)
+				err = l.healer.healObject(bad.Key)
 			case badblock.FromKept:
 				leave()
-				err = l.healFromKept(bad)
+				err = l.healer.healFromKept(bad)
 			case badblock.ReadAround:
 				leave()
-				err = l.readAround(r, v)
+				err = l.healer.readAround(r, v)
 			}
 			c.Tried = l.afterRepair(r, bad, c, err, &b)
 		}

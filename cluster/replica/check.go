@@ -137,7 +137,7 @@ func (c *check) run(ctx context.Context) error {
 		return err
 	}
 	for _, m := range members {
-		theirs, err := l.listOf(ctx, m, 0)
+		theirs, err := l.tenure.listOf(ctx, m, 0)
 		if err != nil {
 			return err
 		}
@@ -234,12 +234,12 @@ func (x *ill) count() int64 {
 
 // look reads layers of an object on all replicas, at a moment when nothing of it is under way.
 func (c *check) look(ctx context.Context, key objstore.Key, r objstore.Range) (*sight, error) {
-	resume, err := c.l.pause(ctx, key)
+	resume, err := c.l.tenure.pause(ctx, key)
 	if err != nil {
 		return nil, err
 	}
 	defer resume()
-	here, there, err := c.l.object(ctx, key)
+	here, there, err := c.l.tenure.object(ctx, key)
 	if err != nil {
 		return nil, err
 	}

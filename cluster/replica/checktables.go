@@ -104,7 +104,7 @@ func (l *leading) tablesDiffer(key objstore.Key, r objstore.Range) (mine *objsto
 			return nil, false, nil, l.e.ctx.Err()
 		}
 		var resume func()
-		if resume, err = l.pause(l.e.ctx, key); err == nil {
+		if resume, err = l.tenure.pause(l.e.ctx, key); err == nil {
 			mine, more, differ, err = l.partDiffers(key, r)
 			resume()
 		}
@@ -115,7 +115,7 @@ func (l *leading) tablesDiffer(key objstore.Key, r objstore.Range) (mine *objsto
 // partDiffers looks once. It leaves out replicas that have lost the object's tables: that is their
 // scrub's affair.
 func (l *leading) partDiffers(key objstore.Key, r objstore.Range) (mine *objstore.Unit, more bool, differ []*member, err error) {
-	here, there, err := l.object(l.e.ctx, key)
+	here, there, err := l.tenure.object(l.e.ctx, key)
 	if err != nil {
 		return nil, false, nil, err
 	}

@@ -13,7 +13,7 @@ import (
 // while what changed meanwhile follows and the object is installed: milliseconds. back: the replica
 // is in sync, and has lost the object. common is as in copier.Config.
 func (l *leading) copyTo(ctx context.Context, m *member, key objstore.Key, common uint64, back bool) (copier.Result, error) {
-	here, _, err := l.object(ctx, key)
+	here, _, err := l.tenure.object(ctx, key)
 	if err != nil {
 		return copier.Result{}, err
 	}
@@ -25,8 +25,8 @@ func (l *leading) copyTo(ctx context.Context, m *member, key objstore.Key, commo
 		l.mu.Unlock()
 	}
 	pay := func(n int) error { return l.e.payCopy(ctx, n) }
-	cfg := copier.Config{Source: here, Target: there, Layers: l.e.copiedLayers(), Common: common, Pay: pay, Heal: healWith(l.heal)}
-	l.spare(&cfg, there)
+	cfg := copier.Config{Source: here, Target: there, Layers: l.e.copiedLayers(), Common: common, Pay: pay, Heal: healWith(l.healer.heal)}
+	l.healer.spare(&cfg, there)
 	c := copier.New(cfg)
 	if err := c.Precopy(); err != nil {
 		return c.Result, err
@@ -55,7 +55,7 @@ func healWith(heal func(*objstore.BlockError) error) func(*objstore.BlockError) 
 // finishCopy copies the rest of an object while nothing changes it.
 func (l *leading) finishCopy(c *copier.Copier, there *objectThere, back bool) error {
 	key, m := there.key, there.m
-	resume, err := l.pause(there.ctx, key)
+	resume, err := l.tenure.pause(there.ctx, key)
 	if err != nil {
 		return err
 	}
@@ -68,7 +68,7 @@ func (l *leading) finishCopy(c *copier.Copier, there *objectThere, back bool) er
 	}
 	err = c.Finish()
 	if errors.Is(err, objstore.ErrDamaged) { // ours cannot be a source before it is whole itself
-		if err = l.replaceLost(key, nil, forResync); err == nil {
+		if err = l.healer.replaceLost(key, nil, forResync); err == nil {
 			err = c.Finish()
 		}
 	}
@@ -86,7 +86,8 @@ func (l *leading) finishCopy(c *copier.Copier, there *objectThere, back bool) er
 // restore gives a member of the set an object back whose tables it has lost. The member gets a copy
 // as a joiner would, but of this object alone, and stays in the set meanwhile. So the other objects
 // of the group keep all their copies, and even the smallest set can heal.
-func (l *leading) restore(m *member, key objstore.Key) error {
+func (t *Tenure) restore(m *member, key objstore.Key) error {
+	l := t.l
 	if _, err := l.copyTo(l.e.ctx, m, key, 0, true); err != nil {
 		return fmt.Errorf("restore object %v on node %d: %w", key, m.Node, err)
 	}

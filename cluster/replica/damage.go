@@ -36,8 +36,8 @@ func (g *group) ownData() *objstore.Group {
 }
 
 // noteDamage takes the result of a repair.
-func (g *group) noteDamage(bad *objstore.BlockError, result error) {
-	d, f := &g.e.damage, findingOf(bad)
+func (e *Engine) noteDamage(id state.GroupID, bad *objstore.BlockError, result error) {
+	d, f := &e.damage, findingOf(bad)
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	switch at, known := d.known[f]; {
@@ -47,7 +47,7 @@ func (g *group) noteDamage(bad *objstore.BlockError, result error) {
 		if d.known == nil {
 			d.known = map[rotFinding]damagedAt{}
 		}
-		at.term = g.e.termOf(g.id)
+		at.term = e.termOf(id)
 		d.known[f] = at
 	}
 }

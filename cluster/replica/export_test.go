@@ -137,13 +137,13 @@ func (e *Engine) Copies() int {
 // RepairAround fetches a good copy of a block, calls between, and then numbers that copy.
 func (e *Engine) RepairAround(id state.GroupID, bad *objstore.BlockError, between func()) error {
 	l := e.group(id).served()
-	defer l.beginRepair(bad)()
-	data, was, err := l.goodCopy(bad)
+	defer l.healer.beginRepair(bad)()
+	data, was, err := l.healer.goodCopy(bad)
 	if err != nil {
 		return err
 	}
 	between()
-	return l.rewrite(bad, was, data)
+	return l.healer.rewrite(bad, was, data)
 }
 
 // Believe replaces the map in use by a wrong one of the same index, as bad memory could.

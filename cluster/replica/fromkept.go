@@ -12,17 +12,20 @@ import (
 // resynced nor offered meanwhile, so the primary asks it before a request fails (R34).
 
 // healFromKept has such a copy repair a block that is bad on all members, or returns errNoCopy.
-func (l *leading) healFromKept(bad *objstore.BlockError) error {
-	l.mu.Lock()
-	m, sg := l.e.agreed(), l.agree
-	if !l.serves() {
-		l.mu.Unlock()
+func (h *healer) healFromKept(bad *objstore.BlockError) error {
+	var m *state.Map
+	var sg *state.Group
+	var mine *wire.Position
+	h.t.Inspect(func(v View) {
+		if v.Serves {
+			m, sg, mine = v.Map, v.Group, v.position()
+		}
+	})
+	if mine == nil {
 		return errNoCopy
 	}
-	mine := l.where()
-	l.mu.Unlock()
 	for _, c := range sg.Old {
-		if b := m.Current(c.Node); c.Term > 0 && !isTarget(sg.Target, c.Node) && m.InService(b) && l.healFrom(b, mine, bad) {
+		if b := m.Current(c.Node); c.Term > 0 && !isTarget(sg.Target, c.Node) && m.InService(b) && h.healFrom(b, mine, bad) {
 			return nil
 		}
 	}
@@ -30,21 +33,21 @@ func (l *leading) healFromKept(bad *objstore.BlockError) error {
 }
 
 // healFrom reports whether one node has repaired the block.
-func (l *leading) healFrom(b state.Member, mine *wire.Position, bad *objstore.BlockError) bool {
-	ctx, cancel := context.WithTimeout(l.e.ctx, callLimit)
+func (h *healer) healFrom(b state.Member, mine *wire.Position, bad *objstore.BlockError) bool {
+	ctx, cancel := context.WithTimeout(h.e.ctx, callLimit)
 	defer cancel()
-	x := l.newMember(b, true)
+	x := h.t.outsider(b)
 	if x.peer().connect(ctx) != nil {
 		return false
 	}
 	var o offer
-	if a, err := l.ask(ctx, x, wire.KindSyncStart, 0, nil, nil, nil); err != nil || o.Position.Parse(a.Meta) != nil {
+	if a, err := h.t.ask(ctx, x, wire.KindSyncStart, 0); err != nil || o.Position.Parse(a.Meta) != nil {
 		return false
 	}
-	old := &olderObject{object: &objectThere{ctx: ctx, l: l, m: x, key: bad.Key}, g: l.group, common: o.commonWith(mine), disowned: o.disowned()}
-	if l.reach(ctx, old, mine) != nil || old.unit == nil {
+	old := h.t.older(h.t.objectOn(ctx, x, bad.Key, 0), o.commonWith(mine), o.disowned())
+	if h.reach(ctx, old, mine) != nil || old.unit == nil {
 		return false
 	}
-	repaired, _ := l.repairFromOlder(ctx, bad.Key, old, bad.Vid, []uint16{uint16(bad.Block)})
+	repaired, _ := h.repairFromOlder(ctx, bad.Key, old, bad.Vid, []uint16{uint16(bad.Block)})
 	return repaired > 0
 }

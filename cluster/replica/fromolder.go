@@ -118,8 +118,8 @@ func (c *currentLayer) add(v *objstore.UnitVersion, a *objstore.Ages) {
 
 // currentLayer asks all in-sync replicas: ours may lack a checksum or a stamp that another has.
 // nil: we have no such layer.
-func (l *leading) currentLayer(ctx context.Context, key objstore.Key, vid objstore.Vid) (*currentLayer, error) {
-	here, there, err := l.object(ctx, key)
+func (h *healer) currentLayer(ctx context.Context, key objstore.Key, vid objstore.Vid) (*currentLayer, error) {
+	here, there, err := h.t.object(ctx, key)
 	if err != nil {
 		return nil, err
 	}
@@ -129,9 +129,9 @@ func (l *leading) currentLayer(ctx context.Context, key objstore.Key, vid objsto
 	}
 	c := &currentLayer{ours: ours, ages: *ages, crcs: map[uint16]uint32{}}
 	c.add(&ours, ages)
-	l.mu.Lock()
-	there = slices.DeleteFunc(there, func(o *objectThere) bool { return o.m.suspected() })
-	l.mu.Unlock()
+	h.t.Inspect(func(View) {
+		there = slices.DeleteFunc(there, func(o *objectThere) bool { return o.m.suspected() })
+	})
 	for _, o := range there {
 		if theirs, ages, err := layerOf(o, vid); err != nil {
 			c.silent = err
@@ -144,23 +144,23 @@ func (l *leading) currentLayer(ctx context.Context, key objstore.Key, vid objsto
 
 // repairFromOlder repairs those of a layer's bad blocks whose current version the older copy has,
 // and counts them. errLater says that a block could not be examined now.
-func (l *leading) repairFromOlder(ctx context.Context, key objstore.Key, old *olderObject, vid objstore.Vid, blocks []uint16) (repaired int, err error) {
+func (h *healer) repairFromOlder(ctx context.Context, key objstore.Key, old *olderObject, vid objstore.Vid, blocks []uint16) (repaired int, err error) {
 	if old.common == 0 {
 		return 0, nil
 	}
-	if err := old.describe(l.e.layers(copyPart)); err != nil || old.unit == nil {
+	if err := old.describe(h.e.layers(copyPart)); err != nil || old.unit == nil {
 		return 0, err
 	}
-	list, end, later := l.beginRepairs(ctx, key, vid, blocks)
+	list, end, later := h.beginRepairs(ctx, key, vid, blocks)
 	defer end()
 	if len(list) == 0 {
 		return 0, later
 	}
-	now, err := l.currentLayer(ctx, key, vid)
+	now, err := h.currentLayer(ctx, key, vid)
 	if err != nil || now == nil {
 		return 0, err
 	}
-	if d := l.e.agreed().VDI(vid); vid != objstore.RecordVid && (d == nil || d.Gen != now.ours.Gen) {
+	if d := h.e.agreed().VDI(vid); vid != objstore.RecordVid && (d == nil || d.Gen != now.ours.Gen) {
 		return 0, nil // no entry can name the layer
 	}
 	for _, bad := range list {
@@ -175,13 +175,13 @@ func (l *leading) repairFromOlder(ctx context.Context, key objstore.Key, old *ol
 		if en == nil {
 			continue
 		}
-		if err := l.replaceBlock(bad, was, *en); err != nil {
+		if err := h.replaceBlock(bad, was, *en); err != nil {
 			return repaired, err
 		}
 		repaired++
 	}
 	if repaired > 0 {
-		l.e.log.Info("repaired bad blocks from an older copy", "group", l.id, "object", key.String(), "blocks", repaired)
+		h.e.log.Info("repaired bad blocks from an older copy", "group", h.id, "object", key.String(), "blocks", repaired)
 	}
 	if repaired < len(list) && now.silent != nil {
 		return repaired, now.silent
@@ -191,7 +191,7 @@ func (l *leading) repairFromOlder(ctx context.Context, key objstore.Key, old *ol
 
 // beginRepairs is beginRepair for several blocks. It leaves out those of which the in-sync replicas
 // may have different versions at the moment (R16), and returns errLater then.
-func (l *leading) beginRepairs(ctx context.Context, key objstore.Key, vid objstore.Vid, blocks []uint16) (list []*objstore.BlockError, end func(), err error) {
+func (h *healer) beginRepairs(ctx context.Context, key objstore.Key, vid objstore.Vid, blocks []uint16) (list []*objstore.BlockError, end func(), err error) {
 	var ends []func()
 	end = func() {
 		for _, f := range ends {
@@ -199,18 +199,15 @@ func (l *leading) beginRepairs(ctx context.Context, key objstore.Key, vid objsto
 		}
 	}
 	for _, b := range blocks {
-		bad := &objstore.BlockError{Group: objstore.GroupID(l.id), Key: key, Vid: vid, Block: int(b), Err: objstore.ErrChecksum}
-		list, ends = append(list, bad), append(ends, l.beginRepair(bad))
+		bad := &objstore.BlockError{Group: objstore.GroupID(h.id), Key: key, Vid: vid, Block: int(b), Err: objstore.ErrChecksum}
+		list, ends = append(list, bad), append(ends, h.beginRepair(bad))
 	}
-	l.mu.Lock()
-	last := l.uncommitted(key, 0, objstore.BlocksPerObject, 0)
-	l.mu.Unlock()
-	if err := l.waitCommitted(ctx, last); err != nil {
+	if err := h.t.awaitCommit(ctx, key); err != nil {
 		return nil, end, err
 	}
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	list = slices.DeleteFunc(list, func(bad *objstore.BlockError) bool { return !l.serves() || l.uncommitted(key, bad.Block, 1, 0) != 0 })
+	h.t.Inspect(func(v View) {
+		list = slices.DeleteFunc(list, func(bad *objstore.BlockError) bool { return !v.Serves || v.isChanging(key, bad.Block, 1) })
+	})
 	if len(list) < len(blocks) {
 		err = errLater
 	}
@@ -341,8 +338,8 @@ func (o *olderObject) decode(is objstore.UnitBlock, buf []byte) (ok bool, _ erro
 }
 
 // spare has a copier look after what the other end has of the blocks that are bad here.
-func (l *leading) spare(c *copier.Config, there *objectThere) {
-	ctx, key, old := there.ctx, there.key, &olderObject{object: there, g: l.group, common: c.Common}
+func (h *healer) spare(c *copier.Config, there *objectThere) {
+	ctx, key, old := there.ctx, there.key, h.t.older(there, c.Common, false)
 	// If a block cannot be repaired now, the replica keeps it, or it is set aside.
 	notNow := func(err error) error {
 		if errors.Is(err, errLater) || errors.Is(err, errNoRoom) {
@@ -351,14 +348,14 @@ func (l *leading) spare(c *copier.Config, there *objectThere) {
 		return err
 	}
 	c.Repair = func(vid objstore.Vid, blocks []uint16) error {
-		_, err := l.repairFromOlder(ctx, key, old, vid, blocks)
+		_, err := h.repairFromOlder(ctx, key, old, vid, blocks)
 		return notNow(err)
 	}
-	c.SetAside = func(vid objstore.Vid, blocks []uint16) error { return l.setAside(ctx, key, old, vid, blocks) }
+	c.SetAside = func(vid objstore.Vid, blocks []uint16) error { return h.setAside(ctx, key, old, vid, blocks) }
 	c.Examine = func() error {
 		if err := old.describe(c.Layers); err != nil || old.unit == nil {
 			return err
 		}
-		return notNow(l.examineObject(ctx, key, old, nil))
+		return notNow(h.examineObject(ctx, key, old, nil))
 	}
 }

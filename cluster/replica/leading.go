@@ -30,13 +30,11 @@ type leading struct {
 	waiting
 	hold      hold                 // of writes, for drives that do not keep up (pressure.go)
 	pauses    map[objstore.Key]int // of writes to objects (pause.go)
-	repairs   repairs
+	healer    healer
 	badReads  badReads
 	olderWait olderWait
-	repaired  uint64            // the last entry that repaired a block
-	offers    map[uint32]*offer // by node: the last one that needed an examination
-	coder     Coder             // nil: the pool has no code
-	encoded   moment            // when blocks were last encoded
+	coder     Coder  // nil: the pool has no code
+	encoded   moment // when blocks were last encoded
 	flushes   flushState
 	durable   uint64 // on every in-sync replica, surviving a power cut
 	told      uint64 // the commit point the replicas were last told
@@ -54,6 +52,7 @@ func (g *group) lead(b *wire.Batch) {
 	g.local.unpause()
 	l := &leading{group: g, granted: g.agree.Granted, term: g.agree.Term, handTo: state.NoNode, noHand: time.Now().Add(handPause)}
 	l.takeover, l.tenure = newTakeover(), &Tenure{l}
+	l.healer.worker = l.tenure.worker()
 	if code := g.e.agreed().CodeOf(g.id); code.Encodes() {
 		l.coder = g.e.cfg.NewCoder(l.tenure, code)
 	}

@@ -21,9 +21,9 @@ func (c *check) repair(ctx context.Context, key objstore.Key, s *sight) (why err
 		x, err := &s.ills[i], error(nil)
 		switch {
 		case x.lost && x.at == nil:
-			err = c.l.replaceLost(key, nil, forCheck)
+			err = c.l.healer.replaceLost(key, nil, forCheck)
 		case x.lost:
-			err = c.l.restore(x.at, key)
+			err = c.l.tenure.restore(x.at, key)
 		case x.at != nil:
 			x.blocks, err = c.badBlocks(ctx, key, x.at, s.unit)
 			if hidden := x.bad - len(x.blocks); err == nil && hidden > 0 {
@@ -34,7 +34,7 @@ func (c *check) repair(ctx context.Context, key objstore.Key, s *sight) (why err
 			why = err
 		}
 		for k := range x.blocks {
-			if err := c.l.renew(&x.blocks[k]); err != nil {
+			if err := c.l.healer.renew(&x.blocks[k]); err != nil {
 				why = err
 			}
 			if ctx.Err() != nil {

@@ -275,7 +275,8 @@ type objectThere struct {
 
 // object is one of the group's objects, here and on the other members of the set. What they say
 // counts only while the set is the same: who leaves it may give its copy up (R21).
-func (l *leading) object(ctx context.Context, key objstore.Key) (here *objectHere, there []*objectThere, err error) {
+func (t *Tenure) object(ctx context.Context, key objstore.Key) (here *objectHere, there []*objectThere, err error) {
+	l := t.l
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	if l.ended() || l.local.data == nil {

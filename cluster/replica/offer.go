@@ -73,58 +73,66 @@ func (g *group) takeOffer(o *offer) error {
 	if l == nil || !g.e.cfg.Leased() {
 		return errLater
 	}
-	if known, err := l.offerResult(o); known {
+	return l.healer.take(o)
+}
+
+// take is takeOffer for a primary that serves.
+func (h *healer) take(o *offer) error {
+	if known, err := h.offerResult(o); known {
 		return err
 	}
-	if flawless, err := l.isFlawless(); flawless || err != nil {
+	if flawless, err := h.isFlawless(); flawless || err != nil {
 		return err
 	}
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	if l.offers == nil {
-		l.offers = map[uint32]*offer{}
-	}
-	if l.offers[o.Node] != nil {
-		return errLater
-	}
-	l.offers[o.Node] = o
-	l.e.wg.Go(func() {
-		err := l.examine(l.e.ctx, o)
-		l.mu.Lock()
-		defer l.mu.Unlock()
-		o.done, o.err = true, err
+	h.t.Inspect(func(View) {
+		if h.offers == nil {
+			h.offers = map[uint32]*offer{}
+		}
+		if h.offers[o.Node] != nil {
+			return
+		}
+		h.offers[o.Node] = o
+		h.e.wg.Go(func() {
+			err := h.examine(h.e.ctx, o)
+			h.t.Inspect(func(View) { o.done, o.err = true, err })
+		})
 	})
 	return errLater
 }
 
 // offerResult hands out what has become of the node's last offer, once.
-func (l *leading) offerResult(o *offer) (known bool, err error) {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	last := l.offers[o.Node]
-	switch {
-	case last == nil:
-		return false, nil
-	case !last.done:
-		return true, errLater
-	}
-	delete(l.offers, o.Node)
-	return last.Token == o.Token, last.err
+func (h *healer) offerResult(o *offer) (known bool, err error) {
+	h.t.Inspect(func(View) {
+		switch last := h.offers[o.Node]; {
+		case last == nil:
+		case !last.done:
+			known, err = true, errLater
+		default:
+			delete(h.offers, o.Node)
+			known, err = last.Token == o.Token, last.err
+		}
+	})
+	return known, err
 }
 
 // isFlawless reports whether the group has all its copies, and none knows of damage. It returns
 // errLater while one of them has not listed its files.
-func (l *leading) isFlawless() (bool, error) {
-	l.mu.Lock()
-	data, members, term, pool := l.local.data, l.inSyncMembers(), l.term, l.e.agreed().Pool(l.id.Pool())
-	complete := l.serves() && !l.stalled() && pool != nil && len(members)+1 >= pool.Copies && l.repaired <= l.durable
-	listed := complete && l.local.store.Listed() // before hasFlaws, which tells its result
-	l.mu.Unlock()
-	if !complete || l.hasFlaws(data) {
+func (h *healer) isFlawless() (bool, error) {
+	var began State
+	var members []*member
+	var complete, listed bool
+	h.t.Inspect(func(v View) {
+		began, members = v.State, v.members()
+		pool := v.Map.Pool(h.id.Pool())
+		hasAll := pool != nil && len(members)+1 >= pool.Copies && !slices.ContainsFunc(members, (*member).suspected)
+		complete = v.Serves && hasAll && h.repaired <= v.Durable
+		listed = complete && v.Store.Listed() // before hasFlaws, which tells its result
+	})
+	if !complete || h.e.hasFlaws(h.id, began.Data) {
 		return false, nil
 	}
 	for _, m := range members {
-		a, err := l.ask(l.e.ctx, m, wire.KindFlaws, 0, nil, nil, nil)
+		a, err := h.t.ask(h.e.ctx, m, wire.KindFlaws, 0)
 		if err != nil || a.Flags&^flagListing != 0 {
 			return false, nil
 		}
@@ -133,7 +141,8 @@ func (l *leading) isFlawless() (bool, error) {
 	if !listed {
 		return false, errLater
 	}
-	return l.under(term), nil
+	now := h.t.State()
+	return now.Serves && now.Term == began.Term, nil
 }
 
 // Flags of an answer to KindFlaws.
@@ -143,13 +152,13 @@ const (
 )
 
 // hasFlaws reports whether our copy has bad blocks or lost tables, as far as that is known.
-func (g *group) hasFlaws(data *objstore.Group) bool {
+func (e *Engine) hasFlaws(id state.GroupID, data *objstore.Group) bool {
 	for _, u := range data.UsedAll {
 		if u.Bad > 0 {
 			return true
 		}
 	}
-	return data.Damaged() || data.Used(objstore.RecordVid).Bad > 0 || g.e.damage.concerns(g.id)
+	return data.Damaged() || data.Used(objstore.RecordVid).Bad > 0 || e.damage.concerns(id)
 }
 
 // tellFlaws answers KindFlaws.
@@ -160,7 +169,7 @@ func (g *group) tellFlaws(c *wire.Conn, f *wire.Frame, b *wire.Batch) {
 	if h.Status == wire.StatusOK && !g.local.store.Listed() {
 		h.Flags = flagListing
 	}
-	if h.Status == wire.StatusOK && (g.hasFlaws(g.local.data) || g.local.store.Err() != nil) {
+	if h.Status == wire.StatusOK && (g.e.hasFlaws(g.id, g.local.data) || g.local.store.Err() != nil) {
 		h.Flags = flagFlawed
 	}
 	c.Send(&h, nil, nil, nil)
@@ -168,32 +177,35 @@ func (g *group) tellFlaws(c *wire.Conn, f *wire.Frame, b *wire.Batch) {
 }
 
 // examine repairs from an outdated copy all that it can, and makes that durable.
-func (l *leading) examine(ctx context.Context, o *offer) error {
+func (h *healer) examine(ctx context.Context, o *offer) error {
 	select {
-	case l.e.examiners <- struct{}{}:
-		defer func() { <-l.e.examiners }()
+	case h.e.examiners <- struct{}{}:
+		defer func() { <-h.e.examiners }()
 	case <-ctx.Done():
 		return context.Cause(ctx)
 	}
-	l.mu.Lock()
-	if !l.serves() {
-		l.mu.Unlock()
+	var data *objstore.Group
+	var mine *wire.Position
+	h.t.Inspect(func(v View) {
+		if v.Serves {
+			data, mine = v.Data, v.position()
+		}
+	})
+	if mine == nil {
 		return errLater
 	}
-	data, mine := l.local.data, l.where()
-	l.mu.Unlock()
 	var keys []objstore.Key
 	if err := data.Objects(0, func(o objstore.ObjectInfo) bool { keys = append(keys, o.Key); return true }); err != nil {
 		return err
 	}
 	common := o.commonWith(mine)
 	for _, key := range keys {
-		old := &olderObject{object: o.object(ctx, l, key), g: l.group, common: common, disowned: o.disowned()}
-		if err := l.examineObject(ctx, key, old, mine); err != nil {
+		old := h.t.older(o.object(ctx, h.t, key), common, o.disowned())
+		if err := h.examineObject(ctx, key, old, mine); err != nil {
 			return err
 		}
 	}
-	return l.tenure.Flush(ctx)
+	return h.t.Flush(ctx)
 }
 
 // commonWith is the last entry that both copies have; 0: not known.
@@ -210,42 +222,42 @@ func (o *offer) disowned() bool {
 }
 
 // object is one object of the outdated copy.
-func (o *offer) object(ctx context.Context, l *leading, key objstore.Key) object {
+func (o *offer) object(ctx context.Context, t *Tenure, key objstore.Key) object {
 	if o.own != nil {
 		return &objectHere{key: key, store: o.own.store, data: o.own.data}
 	}
-	m := l.newMember(state.Member{Node: state.NodeID(o.Node), Inc: o.Token}, true)
-	return &objectThere{ctx: ctx, l: l, m: m, key: key, flags: flagOutdated}
+	m := t.outsider(state.Member{Node: state.NodeID(o.Node), Inc: o.Token})
+	return t.objectOn(ctx, m, key, flagOutdated)
 }
 
 // examineObject reads an object until a pass has repaired nothing, and sets aside what the older
 // copy has of the blocks that are bad then. mine is nil in a resync, which knows old.common, and
 // leaves the replica its layers that have not changed since.
-func (l *leading) examineObject(ctx context.Context, key objstore.Key, old *olderObject, mine *wire.Position) error {
-	r := l.e.layers(checkPart)
+func (h *healer) examineObject(ctx context.Context, key objstore.Key, old *olderObject, mine *wire.Position) error {
+	r := h.e.layers(checkPart)
 	if mine == nil && old.untouched() {
 		r.Since = old.common
 	}
 	for range offerPasses {
-		bad, err := l.readAll(ctx, key, r)
+		bad, err := h.readAll(ctx, key, r)
 		lost := errors.Is(err, objstore.ErrDamaged)
 		if !lost && (err != nil || len(bad) == 0) {
 			return err
 		}
 		if mine != nil {
-			if err := l.reach(ctx, old, mine); err != nil || old.unit == nil {
+			if err := h.reach(ctx, old, mine); err != nil || old.unit == nil {
 				return err
 			}
 		}
 		if lost {
-			if err := l.replaceLost(key, old, forCopy); err != nil {
+			if err := h.replaceLost(key, old, forCopy); err != nil {
 				return err
 			}
 			continue
 		}
 		repaired := 0
 		err = byLayer(bad, func(vid objstore.Vid, blocks []uint16) error {
-			n, err := l.repairFromOlder(ctx, key, old, vid, blocks)
+			n, err := h.repairFromOlder(ctx, key, old, vid, blocks)
 			repaired += n
 			return err
 		})
@@ -253,7 +265,7 @@ func (l *leading) examineObject(ctx context.Context, key objstore.Key, old *olde
 			return err
 		}
 		if repaired == 0 {
-			return byLayer(bad, func(vid objstore.Vid, blocks []uint16) error { return l.setAside(ctx, key, old, vid, blocks) })
+			return byLayer(bad, func(vid objstore.Vid, blocks []uint16) error { return h.setAside(ctx, key, old, vid, blocks) })
 		}
 	}
 	return errLater
@@ -276,13 +288,13 @@ func byLayer(bad []blockID, f func(objstore.Vid, []uint16) error) error {
 
 // reach describes an object of the outdated copy. Its version counts also where the copy's log does
 // not, as in a mixture, unless the copy is of another history (L3).
-func (l *leading) reach(ctx context.Context, old *olderObject, mine *wire.Position) error {
+func (h *healer) reach(ctx context.Context, old *olderObject, mine *wire.Position) error {
 	if there, ok := old.object.(*objectThere); ok {
 		if err := there.m.peer().connect(ctx); err != nil {
 			return err
 		}
 	}
-	if err := old.describe(l.e.layers(copyPart)); err != nil || old.unit == nil || old.disowned {
+	if err := old.describe(h.e.layers(copyPart)); err != nil || old.unit == nil || old.disowned {
 		return err
 	}
 	old.common = max(old.common, inLog(mine, wire.Number(old.unit.Version)))
@@ -290,15 +302,15 @@ func (l *leading) reach(ctx context.Context, old *olderObject, mine *wire.Positi
 }
 
 // readAll lists the bad blocks of an object of ours, by layer. It keeps the pace of resyncs.
-func (l *leading) readAll(ctx context.Context, key objstore.Key, r objstore.Range) (all []blockID, err error) {
+func (h *healer) readAll(ctx context.Context, key objstore.Key, r objstore.Range) (all []blockID, err error) {
 	for {
-		here, _, err := l.object(ctx, key)
+		here, _, err := h.t.object(ctx, key)
 		if err != nil {
 			return nil, err
 		}
 		bad, u, more, err := here.check(r)
 		if err == nil {
-			err = l.e.payCopy(ctx, int(presentBytes(u)))
+			err = h.e.payCopy(ctx, int(presentBytes(u)))
 		}
 		if all = slices.Concat(all, bad); err != nil || !more {
 			return all, err

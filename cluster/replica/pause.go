@@ -12,7 +12,8 @@ import (
 // pause parks writes to an object until resume, and waits until those that have numbers are
 // committed (R16). So whoever copies, compares or repairs it sees what all members have, or are to
 // have. Several may pause an object at once.
-func (l *leading) pause(ctx context.Context, key objstore.Key) (resume func(), err error) {
+func (t *Tenure) pause(ctx context.Context, key objstore.Key) (resume func(), err error) {
+	l := t.l
 	l.mu.Lock()
 	if l.ended() {
 		l.mu.Unlock()

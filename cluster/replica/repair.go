@@ -12,6 +12,17 @@ import (
 	"github.com/sheepdog-go/sheepdog/objstore"
 )
 
+// healer repairs a group's bad blocks and lost objects during one tenure: from in-sync replicas
+// (this file), from older copies (R34), or by writing an object off (R35).
+type healer struct {
+	worker
+
+	// Guarded by the group's lock, which Tenure.Inspect and Tenure.Append take.
+	repairs  repairs
+	repaired uint64            // the last entry that repaired a block
+	offers   map[uint32]*offer // by node: the last one that needed an examination
+}
+
 // What a repair that did not happen says of the block.
 var (
 	errNoCopy = errors.New("no replica has a good copy") // all in-sync replicas said so
@@ -50,49 +61,44 @@ func (r repairs) note(en *entry) {
 }
 
 // beginRepair has writes to a block noted, until end is called.
-func (l *leading) beginRepair(bad *objstore.BlockError) (end func()) {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	if l.repairs == nil {
-		l.repairs = repairs{}
-	}
-	l.repairs[bad] = false
-	return func() {
-		l.mu.Lock()
-		defer l.mu.Unlock()
-		delete(l.repairs, bad)
-	}
+func (h *healer) beginRepair(bad *objstore.BlockError) (end func()) {
+	h.t.Inspect(func(View) {
+		if h.repairs == nil {
+			h.repairs = repairs{}
+		}
+		h.repairs[bad] = false
+	})
+	return func() { h.t.Inspect(func(View) { delete(h.repairs, bad) }) }
 }
 
 // heal gets a good copy of a bad block and numbers it as an entry. nil says that the block is worth
 // another look.
-func (l *leading) heal(bad *objstore.BlockError) (err error) {
-	defer func() { l.noteDamage(bad, err) }()
+func (h *healer) heal(bad *objstore.BlockError) (err error) {
+	defer func() { h.e.noteDamage(h.id, bad, err) }()
 	if errors.Is(bad, objstore.ErrNoRecord) {
 		return errNoCopy
 	}
-	defer l.beginRepair(bad)()
-	data, was, err := l.goodCopy(bad)
+	defer h.beginRepair(bad)()
+	data, was, err := h.goodCopy(bad)
 	switch {
 	case errors.Is(err, objstore.ErrDamaged):
-		return l.replaceLost(bad.Key, nil, forRead)
+		return h.replaceLost(bad.Key, nil, forRead)
 	case err != nil || data == nil:
 		return err
 	}
-	return l.rewrite(bad, was, data)
+	return h.rewrite(bad, was, data)
 }
 
 // goodCopy asks the in-sync replicas for the bytes that a block of ours should have. With them it
 // returns the block as it was before they were asked. No bytes and no error: the block was written
 // meanwhile.
-func (l *leading) goodCopy(bad *objstore.BlockError) (data []byte, was objstore.UnitBlock, err error) {
-	here, there, err := l.object(l.e.ctx, bad.Key)
+func (h *healer) goodCopy(bad *objstore.BlockError) (data []byte, was objstore.UnitBlock, err error) {
+	here, there, err := h.t.object(h.e.ctx, bad.Key)
 	if err != nil {
 		return nil, was, err
 	}
-	l.mu.Lock()
-	ready := l.serves() && l.uncommitted(bad.Key, bad.Block, 1, 0) == 0
-	l.mu.Unlock()
+	var ready bool
+	h.t.Inspect(func(v View) { ready = v.Serves && !v.isChanging(bad.Key, bad.Block, 1) })
 	if !ready { // they may not have it yet (R16)
 		return nil, was, errLater
 	}
@@ -110,7 +116,7 @@ func (l *leading) goodCopy(bad *objstore.BlockError) (data []byte, was objstore.
 		if err != nil && !isBad(err) {
 			silent = err
 		}
-		l.e.log.Warn("another replica cannot supply a bad block", "group", l.id, "node", o.m.Node, "error", err,
+		h.e.log.Warn("another replica cannot supply a bad block", "group", h.id, "node", o.m.Node, "error", err,
 			"next", "run `sheep cluster check`")
 	}
 	if silent != nil {
@@ -125,13 +131,12 @@ func (l *leading) goodCopy(bad *objstore.BlockError) (data []byte, was objstore.
 
 // readAround reads what is good here from here and the rest from other replicas, for disks that
 // have no room for repairs. errRead: the bytes are there.
-func (l *leading) readAround(r *wire.Request, v *view) error {
+func (h *healer) readAround(r *wire.Request, v *view) error {
 	first, count := blocksOf(&r.IO)
 	key, chain := objstore.Key(r.IO.Key), v.chain(r.IO.Vid)
-	l.mu.Lock()
-	st, since := l.local.data, l.log.last
-	ready := l.serves() && l.uncommitted(key, first, count, 0) == 0
-	l.mu.Unlock()
+	var began State
+	var ready bool
+	h.t.Inspect(func(now View) { began, ready = now.State, now.Serves && !now.isChanging(key, first, count) })
 	if !ready {
 		return nil
 	}
@@ -139,11 +144,11 @@ func (l *leading) readAround(r *wire.Request, v *view) error {
 	defer buf.Release()
 	for i := range count {
 		block := buf.B[i*objstore.BlockSize:][:objstore.BlockSize]
-		err := l.readBlocks(l.e.ctx, st, key, chain, first+i, block, nil)
+		err := h.t.readChain(began.Data, key, chain, first+i, block)
 		var bad *objstore.BlockError
 		if errors.As(err, &bad) && bad.Vid != objstore.RecordVid {
 			var data []byte
-			if data, _, err = l.goodCopy(bad); err == nil && data == nil {
+			if data, _, err = h.goodCopy(bad); err == nil && data == nil {
 				return nil
 			}
 			copy(block, data)
@@ -152,45 +157,48 @@ func (l *leading) readAround(r *wire.Request, v *view) error {
 			return err
 		}
 	}
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	if !l.serves() || l.local.data != st || l.uncommitted(key, first, count, since) != 0 || l.collectible(r) {
-		return nil
-	}
-	copy(r.Dst, buf.B[r.IO.Off%objstore.BlockSize:])
-	return errRead
+	var result error
+	h.t.Inspect(func(now View) {
+		if now.mayAnswer(r, began.Data, began.Last) {
+			copy(r.Dst, buf.B[r.IO.Off%objstore.BlockSize:])
+			result = errRead
+		}
+	})
+	return result
 }
 
 // rewrite numbers the block's bytes as an entry, unless they are not those that it should have, or
 // it is not what it was any more.
-func (l *leading) rewrite(bad *objstore.BlockError, was objstore.UnitBlock, data []byte) error {
-	return l.replaceBlock(bad, was, objstore.Entry{Kind: objstore.KindWrite, Data: data})
+func (h *healer) rewrite(bad *objstore.BlockError, was objstore.UnitBlock, data []byte) error {
+	return h.replaceBlock(bad, was, objstore.Entry{Kind: objstore.KindWrite, Data: data})
 }
 
 // replaceBlock is rewrite for an entry of any kind. Only a block that is marked as bad may become
 // one without bytes.
-func (l *leading) replaceBlock(bad *objstore.BlockError, was objstore.UnitBlock, en objstore.Entry) error {
+func (h *healer) replaceBlock(bad *objstore.BlockError, was objstore.UnitBlock, en objstore.Entry) error {
 	var gen uint64 // records have none
-	if d := l.e.agreed().VDI(uint32(bad.Vid)); d != nil {
+	if d := h.e.agreed().VDI(uint32(bad.Vid)); d != nil {
 		gen = d.Gen
 	} else if bad.Vid != objstore.RecordVid {
 		return fmt.Errorf("vid %06x is not in the directory", bad.Vid)
 	}
 	en.Key, en.Vid, en.Gen, en.First, en.Count = bad.Key, bad.Vid, gen, uint16(bad.Block), 1
 	en.SumData()
-	err := l.tenure.Append(l.e.ctx, Change{Job: repair, Key: bad.Key, Number: func(tx Tx) error {
+	err := h.t.Append(h.e.ctx, Change{Job: repair, Key: bad.Key, Number: func(tx Tx) error {
 		is, err := tx.Data.Block(bad.Key, bad.Vid, bad.Block)
-		if err != nil || l.uncommitted(bad.Key, bad.Block, 1, 0) != 0 ||
-			l.repairs[bad] || is != was || is.State != objstore.Bad && !slices.Contains(en.CRCs, is.CRC) {
+		changed := tx.isChanging(bad.Key, bad.Block, 1) || h.repairs[bad] || is != was
+		fits := is.State == objstore.Bad || slices.Contains(en.CRCs, is.CRC)
+		if err != nil || changed || !fits {
 			return err // it changed meanwhile: the read looks again
 		}
-		if _, err := tx.Number(en); isNoSpace(err) {
+		lsn, err := tx.Number(en)
+		if isNoSpace(err) {
 			return errNoRoom
 		} else if err != nil {
 			return err
 		}
-		l.repaired = l.log.last
-		l.e.Stats.Repaired.Add(1)
+		h.repaired = lsn
+		h.e.Stats.Repaired.Add(1)
 		return nil
 	}})
 	if err == errLater || err == errNotPrimary {
@@ -203,59 +211,62 @@ func (l *leading) replaceBlock(bad *objstore.BlockError, was objstore.UnitBlock,
 // nothing of it is under way. If ours is at another version by then, another node is primary, and
 // we have taken an entry for the object from it.
 // If no replica has its tables, the object is written off (R35).
-func (l *leading) healObject(key objstore.Key) error { return l.replaceLost(key, nil, forChange) }
+func (h *healer) healObject(key objstore.Key) error { return h.replaceLost(key, nil, forChange) }
 
 // replaceLost is healObject. old is one more source if it has the same version, and may be nil.
-func (l *leading) replaceLost(key objstore.Key, old *olderObject, why purpose) error {
-	resume, err := l.pause(l.e.ctx, key)
+func (h *healer) replaceLost(key objstore.Key, old *olderObject, why purpose) error {
+	resume, err := h.t.pause(h.e.ctx, key)
 	if err != nil {
 		return err
 	}
 	defer resume()
-	here, there, err := l.object(l.e.ctx, key)
+	here, there, err := h.t.object(h.e.ctx, key)
 	if err != nil {
 		return err
 	}
-	l.mu.Lock()
-	was := here.data.VersionOf(key)
-	// A takeover commits nothing before the members are equal, which may need this object.
-	ready := !l.ended() && (l.takesOver() || l.uncommitted(key, 0, objstore.BlocksPerObject, 0) == 0)
-	sources, err := l.sources(there, was.LSN)
-	l.mu.Unlock()
+	var was objstore.Number
+	var ready bool
+	var sources []source
+	h.t.Inspect(func(v View) {
+		was = here.data.VersionOf(key)
+		// A takeover commits nothing before the members are equal, which may need this object.
+		ready = !v.ended() && (v.takesOver() || !v.isChanging(key, 0, objstore.BlocksPerObject))
+		sources, err = v.sources(there, was.LSN)
+	})
 	if !ready || err != nil { // a set that is too small commits nothing: they may not have it
 		return errLater
 	}
 	// A source with bad blocks comes second, but costs less than the whole object.
 	for _, whole := range []bool{true, false} {
-		if err = l.fetchObject(here, was, sources, whole); err != errNoCopy {
+		if err = h.fetchObject(here, was, sources, whole); err != errNoCopy {
 			return err
 		}
 	}
 	if old != nil && old.common != 0 && old.unit.Version == was {
-		if err := l.copyOver(here, was, old, false); !isBad(err) {
+		if err := h.copyOver(here, was, old, false); !isBad(err) {
 			return err
 		}
 	}
 	if !here.data.ObjectDamaged(key) { // another caller was faster
 		return errLater
 	}
-	return l.writeOff(here, was, why)
+	return h.writeOff(here, was, why)
 }
 
 // copyOver makes an object of ours, which is at version was, what another is.
-func (l *leading) copyOver(here *objectHere, was objstore.Number, from object, whole bool) error {
+func (h *healer) copyOver(here *objectHere, was objstore.Number, from object, whole bool) error {
 	to := &objectHere{key: here.key, store: here.store, data: here.data, was: &was}
 	defer to.discard()
-	c := copier.New(copier.Config{Source: from, Target: to, Layers: l.e.copiedLayers(), Whole: whole})
+	c := copier.New(copier.Config{Source: from, Target: to, Layers: h.e.copiedLayers(), Whole: whole})
 	if err := c.Finish(); err != nil {
 		return err
 	}
-	l.e.Stats.Repaired.Add(1)
+	h.e.Stats.Repaired.Add(1)
 	return nil
 }
 
 // fetchObject tries the sources in their order. whole is as in copier.Config.
-func (l *leading) fetchObject(here *objectHere, was objstore.Number, sources []source, whole bool) error {
+func (h *healer) fetchObject(here *objectHere, was objstore.Number, sources []source, whole bool) error {
 	key, result := here.key, errNoCopy
 	kept := uint64(0) // some member keeps the object this far: an older one would differ from it
 	for _, o := range sources {
@@ -263,15 +274,15 @@ func (l *leading) fetchObject(here *objectHere, was objstore.Number, sources []s
 			break
 		}
 		if o.upTo < was.LSN {
-			if err := l.rewindBefore(key, was.LSN, o.upTo); err != nil {
+			if err := h.t.rewindBefore(key, was.LSN, o.upTo); err != nil {
 				return err
 			}
 		}
-		err := l.copyOver(here, was, o, whole)
+		err := h.copyOver(here, was, o, whole)
 		if err == nil {
 			return nil
 		}
-		l.e.log.Warn("cannot fetch a damaged object from another replica", "group", l.id, "object", key.String(), "node", o.m.Node, "error", err,
+		h.e.log.Warn("cannot fetch a damaged object from another replica", "group", h.id, "object", key.String(), "node", o.m.Node, "error", err,
 			"next", "run `sheep cluster check`")
 		if !isBad(err) {
 			result = err

@@ -159,14 +159,14 @@ func (r *resync) regain(key objstore.Key, common uint64) error {
 		return nil // copyTo deals with members, and with other errors
 	}
 	l := r.l
-	old := &olderObject{object: &objectThere{ctx: r.j.ctx, l: l, m: r.x, key: key}, g: l.group, common: common}
+	old := l.tenure.older(l.tenure.objectOn(r.j.ctx, r.x, key, 0), common, false)
 	if err := old.describe(l.e.layers(copyPart)); err != nil {
 		return err
 	}
 	if old.unit == nil || common < r.data.VersionOf(key).LSN {
-		return l.replaceLost(key, nil, forResync)
+		return l.healer.replaceLost(key, nil, forResync)
 	}
-	return l.replaceLost(key, old, forCopy)
+	return l.healer.replaceLost(key, old, forCopy)
 }
 
 // resync is one run of bring.
@@ -198,7 +198,7 @@ func (r *resync) begin(pos *wire.Position) error {
 		return err
 	}
 	// all: what we deleted while it was away has an old version there (store rule 17)
-	theirs, err := l.listOf(r.j.ctx, r.x, 0)
+	theirs, err := l.tenure.listOf(r.j.ctx, r.x, 0)
 	if err != nil {
 		return err
 	}
@@ -294,7 +294,8 @@ func (r *resync) differ(theirs map[objstore.Key]wire.Number) (list []objstore.Ke
 }
 
 // listOf asks for a replica's objects.
-func (l *leading) listOf(ctx context.Context, m *member, flags uint8) (map[objstore.Key]wire.Number, error) {
+func (t *Tenure) listOf(ctx context.Context, m *member, flags uint8) (map[objstore.Key]wire.Number, error) {
+	l := t.l
 	list := map[objstore.Key]wire.Number{}
 	var from wire.UnitList
 	for {

@@ -106,7 +106,7 @@ func (r *rival) confirm(ctx context.Context, l *leading) error {
 // versions lists its objects. A damaged one has the zero version.
 func (r *rival) versions(ctx context.Context, l *leading) (map[objstore.Key]wire.Number, error) {
 	if r.at != nil {
-		return l.listOf(ctx, r.at, r.flags)
+		return l.tenure.listOf(ctx, r.at, r.flags)
 	}
 	own, err := versions(r.own.data, true)
 	list := map[objstore.Key]wire.Number{}
@@ -118,13 +118,13 @@ func (r *rival) versions(ctx context.Context, l *leading) (map[objstore.Key]wire
 
 // pair describes an object on both sides.
 func (r *rival) pair(ctx context.Context, l *leading, key objstore.Key, since uint64) (*objectPair, error) {
-	here, _, err := l.object(ctx, key)
+	here, _, err := l.tenure.object(ctx, key)
 	if err != nil {
 		return nil, err
 	}
 	var theirs object = &objectThere{ctx: ctx, l: l, m: r.at, key: key, flags: r.flags}
 	if r.at == nil {
-		theirs = r.object(ctx, l, key)
+		theirs = r.object(ctx, l.tenure, key)
 	}
 	p := &objectPair{key: key, since: since, flushed: r.flushed.LSN,
 		ours: &olderObject{object: here, g: l.group}, theirs: &olderObject{object: theirs, g: l.group}}
@@ -132,7 +132,7 @@ func (r *rival) pair(ctx context.Context, l *leading, key objstore.Key, since ui
 		return nil, err
 	}
 	if here.data.ObjectDamaged(key) {
-		if err := l.replaceLost(key, nil, forCopy); err != nil {
+		if err := l.healer.replaceLost(key, nil, forCopy); err != nil {
 			return nil, err
 		}
 		p.ours.described = false

@@ -122,7 +122,7 @@ type repairer struct {
 func (r *repairer) repair(f rotFinding) {
 	e := r.e
 	err := e.group(f.group).healRot(f.bad())
-	e.group(f.group).noteDamage(f.bad(), err)
+	e.noteDamage(f.group, f.bad(), err)
 	switch {
 	case err == nil:
 		delete(r.left, f)
@@ -153,7 +153,7 @@ func (g *group) healRot(bad *objstore.BlockError) error {
 	g.mu.Unlock()
 	switch {
 	case serves:
-		return l.heal(bad)
+		return l.healer.heal(bad)
 	case follows && agree != nil && isMember(agree.InSync, g.e.self()) && agree.Primary.Node != state.NoNode:
 		return g.askHeal(bad, agree)
 	}
@@ -227,7 +227,7 @@ func (g *group) healFor(from, to uint64, m *wire.Damage) error {
 	switch m.What {
 	case wire.DamagedObject:
 		l.mu.Unlock()
-		return l.restore(x, objstore.Key(m.Block.Key))
+		return l.tenure.restore(x, objstore.Key(m.Block.Key))
 	case wire.DamagedDisk:
 		l.e.log.sparsely("drives of replicas have failed", x.Node, l.id, objstore.ErrDiskFailed)
 		l.suspect(x)
@@ -236,22 +236,20 @@ func (g *group) healFor(from, to uint64, m *wire.Damage) error {
 	}
 	l.mu.Unlock()
 	id := blockIDOf(&m.Block)
-	return l.renew(&id)
+	return l.healer.renew(&id)
 }
 
 // renew numbers a block again, with the bytes that we have or else another replica: some replica's
 // are bad.
-func (l *leading) renew(m *blockID) error {
-	l.mu.Lock()
-	st := l.local.data
-	l.mu.Unlock()
+func (h *healer) renew(m *blockID) error {
+	st := h.t.State().Data
 	if st == nil {
 		return errLater
 	}
-	bad := &objstore.BlockError{Group: objstore.GroupID(l.id), Key: m.key, Vid: m.vid, Block: int(m.block), Err: objstore.ErrChecksum}
+	bad := &objstore.BlockError{Group: objstore.GroupID(h.id), Key: m.key, Vid: m.vid, Block: int(m.block), Err: objstore.ErrChecksum}
 	is, err := st.Block(m.key, m.vid, int(m.block))
 	if errors.Is(err, objstore.ErrDamaged) {
-		return l.healObject(m.key)
+		return h.healObject(m.key)
 	}
 	if err != nil {
 		return err
@@ -260,19 +258,19 @@ func (l *leading) renew(m *blockID) error {
 	case objstore.Absent, objstore.Zero: // it is not there any more
 		return nil
 	case objstore.Bad:
-		return l.heal(bad)
+		return h.heal(bad)
 	}
-	defer l.beginRepair(bad)()
+	defer h.beginRepair(bad)()
 	var block [objstore.BlockSize]byte
 	err = st.ReadSlotOf(m.key, m.vid, int(m.block), block[:])
 	var mine *objstore.BlockError
 	switch {
 	case err == nil:
-		return l.rewrite(bad, is, block[:])
+		return h.rewrite(bad, is, block[:])
 	case copier.NotPlain(err): // changed meanwhile
 		return nil
 	case errors.As(err, &mine): // ours is bad, too
-		return l.heal(mine)
+		return h.heal(mine)
 	}
 	return err
 }

@@ -14,20 +14,20 @@ import (
 
 // setAside keeps all that an older copy has for some bad blocks of a layer, unless its checksum
 // shows it to be another version.
-func (l *leading) setAside(ctx context.Context, key objstore.Key, old *olderObject, vid objstore.Vid, blocks []uint16) error {
-	m := l.e.agreed()
+func (h *healer) setAside(ctx context.Context, key objstore.Key, old *olderObject, vid objstore.Vid, blocks []uint16) error {
+	m := h.e.agreed()
 	owner := m.VDI(vid)
 	if owner == nil || !m.FamilyLives(key.Root()) {
 		return nil
 	}
-	if err := old.describe(l.e.layers(copyPart)); err != nil || old.unit == nil {
+	if err := old.describe(h.e.layers(copyPart)); err != nil || old.unit == nil {
 		return err
 	}
-	here, there, err := l.object(ctx, key)
+	here, there, err := h.t.object(ctx, key)
 	if err != nil {
 		return err
 	}
-	now, err := l.currentLayer(ctx, key, vid)
+	now, err := h.currentLayer(ctx, key, vid)
 	if err != nil || now == nil {
 		return err
 	}
@@ -64,7 +64,7 @@ func (l *leading) setAside(ctx context.Context, key objstore.Key, old *olderObje
 	if count == 0 {
 		return nil
 	}
-	l.e.log.Error("an older copy has blocks that no replica can read, but they may be outdated; setting them aside", "group", l.id,
+	h.e.log.Error("an older copy has blocks that no replica can read, but they may be outdated; setting them aside", "group", h.id,
 		"object", key.String(), "blocks", count, "dir", here.store.AsideDir(), "next", "see `sheep status --all`")
 	return store(&objstore.UnitVersion{}, old.unwritten(now, blocks))
 }

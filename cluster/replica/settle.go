@@ -92,7 +92,7 @@ func (l *leading) compareWith(ctx context.Context, sg *state.Group, node state.N
 		d.Last = state.LogEntry(r.Position.Last)
 	}
 	theirs, err := r.versions(ctx, l)
-	here, _, failed := l.object(ctx, 0)
+	here, _, failed := l.tenure.object(ctx, 0)
 	if err = cmp.Or(err, failed); err != nil {
 		return d, err
 	}

@@ -6,7 +6,6 @@ import (
 
 	"github.com/sheepdog-go/sheepdog/cluster/replica/internal/numbering"
 	"github.com/sheepdog-go/sheepdog/cluster/wire"
-	"github.com/sheepdog-go/sheepdog/internal/invariant"
 	"github.com/sheepdog-go/sheepdog/objstore"
 )
 
@@ -17,9 +16,9 @@ type source struct {
 }
 
 // sources orders the members for an object that entry lsn changed last, the best first. While we
-// serve, they all have that entry. In a takeover some may lack it (R19). mu is held.
-func (l *leading) sources(there []*objectThere, lsn uint64) (list []source, err error) {
-	invariant.Held(&l.mu)
+// serve, they all have that entry. In a takeover some may lack it (R19).
+func (v View) sources(there []*objectThere, lsn uint64) (list []source, err error) {
+	l := v.l
 	for _, o := range there {
 		s := source{o, lsn}
 		if equal := o.m.live && o.m.joiner == nil; l.takesOver() && !equal {
@@ -46,7 +45,8 @@ func (l *leading) sources(there []*objectThere, lsn uint64) (list []source, err 
 // or clients would not send them again (R17, R19).
 //
 // Our copy is a mixture then, so the takeover begins again, and errLater ends the present one.
-func (l *leading) rewindBefore(key objstore.Key, changed, upTo uint64) error {
+func (t *Tenure) rewindBefore(key objstore.Key, changed, upTo uint64) error {
+	l := t.l
 	var b wire.Batch
 	defer b.End()
 	l.mu.Lock()

@@ -189,25 +189,25 @@ type Layer struct {
 // of stripe records, which only the encoder changes. An object whose tables are lost ends the call,
 // and is fetched from another replica for the next one.
 func (t *Tenure) Layers(ctx context.Context, match func(objstore.ObjectInfo) bool, f func(Layer) error) error {
-	here, _, err := t.l.object(ctx, 0)
+	here, _, err := t.object(ctx, 0)
 	if err != nil {
 		return err
 	}
 	listErr := here.data.Objects(0, func(info objstore.ObjectInfo) bool {
 		if match(info) {
 			o := &objectHere{key: info.Key, store: here.store, data: here.data}
-			err = t.l.eachLayerOf(o, f)
+			err = t.eachLayerOf(o, f)
 		}
 		return err == nil
 	})
 	return errors.Join(listErr, err)
 }
 
-func (l *leading) eachLayerOf(o *objectHere, f func(Layer) error) error {
-	for r := l.e.layers(copyPart); ; {
+func (t *Tenure) eachLayerOf(o *objectHere, f func(Layer) error) error {
+	for r := t.l.e.layers(copyPart); ; {
 		u, more, err := o.Part(r)
 		if errors.Is(err, objstore.ErrDamaged) {
-			return errors.Join(err, l.healObject(o.key)) // for the next attempt
+			return errors.Join(err, t.healer().healObject(o.key)) // for the next attempt
 		}
 		if err != nil || u == nil {
 			return err
@@ -234,7 +234,7 @@ func (t *Tenure) Read(ctx context.Context, layer Layer, first int, dst []byte, c
 
 // Repair replaces a bad block, or an object whose tables are lost, with another replica's. After a
 // nil error the block is worth another read.
-func (t *Tenure) Repair(bad *objstore.BlockError) error { return t.l.heal(bad) }
+func (t *Tenure) Repair(bad *objstore.BlockError) error { return t.healer().heal(bad) }
 
 // Watch calls f, under the group's lock, with each entry that gets a number until stop is called.
 // A group has one watcher at a time.

@@ -296,7 +296,7 @@ func (l *leading) tryNumber(en *entry, r *wire.Request, b *wire.Batch) error {
 	if l.watcher != nil {
 		l.watcher(&en.Entry)
 	}
-	l.repairs.note(en)
+	l.healer.repairs.note(en)
 	if l.coder != nil {
 		l.coder.Note(&en.Entry)
 	}

@@ -6,7 +6,6 @@ import (
 
 	"github.com/sheepdog-go/sheepdog/cluster/state"
 	"github.com/sheepdog-go/sheepdog/cluster/wire"
-	"github.com/sheepdog-go/sheepdog/internal/invariant"
 	"github.com/sheepdog-go/sheepdog/objstore"
 )
 
@@ -29,71 +28,52 @@ const (
 	forCopy                  // an older copy is there to repair it
 )
 
-// mayWriteOff says why an object cannot be written off now. mu is held.
-func (l *leading) mayWriteOff(key objstore.Key, why purpose) error {
-	invariant.Held(&l.mu)
+// mayWriteOff says why an object cannot be written off now.
+func (h *healer) mayWriteOff(v View, key objstore.Key, why purpose) error {
 	switch {
-	case l.ended() || !l.e.cfg.Leased() || !l.local.store.Listed():
+	case v.ended() || !h.e.cfg.Leased() || !v.Store.Listed():
 		return errLater
 	// The read fails either way, and files or copies that return need no repair block by block.
-	case why == forRead && l.local.store.MissesMany() && l.e.agreed().FamilyLives(key.Root()):
+	case why == forRead && v.Store.MissesMany() && h.e.agreed().FamilyLives(key.Root()):
 		return errNoCopy
 	// The files may be put back, and the resync would overwrite what an older copy has.
-	case (why == forChange || why == forResync) && l.expectsFiles() && l.e.agreed().FamilyLives(key.Root()):
+	case (why == forChange || why == forResync) && v.expectsFiles() && h.e.agreed().FamilyLives(key.Root()):
 		return errNoCopy
-	case why == forCheck && l.expectsFiles(): // it ends that wait, also in a pool with a code
+	case why == forCheck && v.expectsFiles(): // it ends that wait, also in a pool with a code
 	// Without records its shards would not be rebuilt, and an older copy may bring those back.
-	case l.coder != nil && len(l.agree.Old) > 0 && why != forCopy && why != forResync:
+	case h.t.Coder() != nil && len(v.Group.Old) > 0 && why != forCopy && why != forResync:
 		return errNoCopy
-	}
-	for _, m := range l.members {
-		if m.joiner == nil {
-			continue
-		}
-		if _, pending := m.joiner.pending[key]; !m.joiner.listed || !pending {
-			return errLater // it may be about to join with the same version
-		}
+	case v.mayHaveSent(key): // that replica may be about to join with the same version
+		return errLater
 	}
 	return nil
 }
 
 // writeOff replaces an object of ours at version was. Writes to it are paused.
-func (l *leading) writeOff(here *objectHere, was objstore.Number, why purpose) error {
-	l.mu.Lock()
-	err := l.mayWriteOff(here.key, why)
-	l.mu.Unlock()
+func (h *healer) writeOff(here *objectHere, was objstore.Number, why purpose) error {
+	var err error
+	h.t.Inspect(func(v View) { err = h.mayWriteOff(v, here.key, why) })
 	if err != nil {
 		return err
 	}
 	to := &objectHere{key: here.key, store: here.store, data: here.data, was: &was}
 	defer to.discard()
-	if err := to.Install(allBad(l.e.inUse.view(), here.data, here.key, was.LSN)); err != nil {
+	if err := to.Install(allBad(h.e.inUse.view(), here.data, here.key, was.LSN)); err != nil {
 		return fmt.Errorf("write off object %v: %w", here.key, err)
 	}
-	l.e.log.Error("the tables of an object are lost on all replicas; its blocks are marked as bad", "group", l.id, "object", here.key.String(),
+	h.e.log.Error("the tables of an object are lost on all replicas; its blocks are marked as bad", "group", h.id, "object", here.key.String(),
 		"next", "run `sheep cluster check`, and overwrite or restore the blocks")
-	l.spreadWriteOff(here.key)
+	h.spreadWriteOff(here.key)
 	return nil
 }
 
 // spreadWriteOff gives the other members the new tables. Their scrubs ask again if that fails. A
 // takeover numbers an entry anyway.
-func (l *leading) spreadWriteOff(key objstore.Key) {
-	var b wire.Batch
-	var members []*member
-	l.mu.Lock()
-	if l.serves() {
-		members = l.inSyncMembers()
-		// A copy that returns has missed an entry now, so its objects are compared.
-		en := getEntry()
-		en.Kind = objstore.KindNoop
-		l.number(en, nil, &b)
-	}
-	l.mu.Unlock()
-	b.End()
-	for _, m := range members {
-		if err := l.restore(m, key); err != nil {
-			l.e.log.sparsely("cannot restore objects that were written off; retrying", m.Node, l.id, err)
+func (h *healer) spreadWriteOff(key objstore.Key) {
+	// A copy that returns has missed an entry then, so its objects are compared.
+	for _, m := range h.t.numberEmpty() {
+		if err := h.t.restore(m, key); err != nil {
+			h.e.log.sparsely("cannot restore objects that were written off; retrying", m.Node, h.id, err)
 		}
 	}
 }
