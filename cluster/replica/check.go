@@ -99,7 +99,7 @@ func (g *group) check(ctx context.Context, p *CheckProgress, how *check) error {
 			return errMoved
 		}
 		q := *p
-		c := &check{l: l, p: &q, repairs: how.repairs, root: how.root}
+		c := &check{worker: l.tenure.worker(), p: &q, repairs: how.repairs, root: how.root}
 		err := c.run(ctx)
 		// One that just left the set may know that before us, and have given its copy up.
 		if again := c.differ && try < differTries; err == nil && !again || try == checkTries || errors.Is(err, errMoved) {
@@ -115,8 +115,9 @@ func (g *group) check(ctx context.Context, p *CheckProgress, how *check) error {
 	}
 }
 
+// check compares the copies of one group, for a person or for the scrub (checktables.go).
 type check struct {
-	l       *leading
+	worker
 	p       *CheckProgress
 	repairs bool         // what is bad
 	root    objstore.Vid // only objects of this family; 0: all
@@ -125,19 +126,18 @@ type check struct {
 
 // run compares one group.
 func (c *check) run(ctx context.Context) error {
-	l := c.l
-	l.mu.Lock()
-	serves, members, data := l.serves(), l.inSyncMembers(), l.local.data
-	l.mu.Unlock()
-	if !serves {
+	var now State
+	var members []*member
+	c.t.Inspect(func(v View) { now, members = v.State, v.members() })
+	if !now.Serves {
 		return errMoved
 	}
 	keys := map[objstore.Key]struct{}{}
-	if err := data.Objects(0, func(o objstore.ObjectInfo) bool { keys[o.Key] = struct{}{}; return true }); err != nil {
+	if err := now.Data.Objects(0, func(o objstore.ObjectInfo) bool { keys[o.Key] = struct{}{}; return true }); err != nil {
 		return err
 	}
 	for _, m := range members {
-		theirs, err := l.tenure.listOf(ctx, m, 0)
+		theirs, err := c.t.listOf(ctx, m, 0)
 		if err != nil {
 			return err
 		}
@@ -154,10 +154,10 @@ func (c *check) run(ctx context.Context) error {
 		}
 		c.p.Objects++
 	}
-	if l.coder == nil {
+	if c.t.Coder() == nil {
 		return nil
 	}
-	return l.coder.Check(ctx, c.root, c.repairs, c.p)
+	return c.t.Coder().Check(ctx, c.root, c.repairs, c.p)
 }
 
 // checkPart is how many blocks of an object are read while writes to it wait. Tests have shorter
@@ -166,7 +166,7 @@ var checkPart = 4 << 10
 
 // object compares one object on all replicas, a part at a time.
 func (c *check) object(ctx context.Context, key objstore.Key) error {
-	for r, more := c.l.e.layers(checkPart), true; more; {
+	for r, more := c.e.layers(checkPart), true; more; {
 		s, err := c.part(ctx, key, r)
 		if err != nil {
 			return err
@@ -202,7 +202,7 @@ func (c *check) part(ctx context.Context, key objstore.Key, r objstore.Range) (*
 		}
 		for _, m := range s.differ {
 			c.differ = true
-			c.p.Findings = append(c.p.Findings, c.l.differs(key, m))
+			c.p.Findings = append(c.p.Findings, c.differs(key, m))
 		}
 		c.p.Left, c.p.Repaired = c.p.Left+left, c.p.Repaired+max(0, first-left)
 		return s, nil
@@ -234,12 +234,12 @@ func (x *ill) count() int64 {
 
 // look reads layers of an object on all replicas, at a moment when nothing of it is under way.
 func (c *check) look(ctx context.Context, key objstore.Key, r objstore.Range) (*sight, error) {
-	resume, err := c.l.tenure.pause(ctx, key)
+	resume, err := c.t.pause(ctx, key)
 	if err != nil {
 		return nil, err
 	}
 	defer resume()
-	here, there, err := c.l.tenure.object(ctx, key)
+	here, there, err := c.t.object(ctx, key)
 	if err != nil {
 		return nil, err
 	}
@@ -301,14 +301,14 @@ func (s *sight) checkDigests(here *objectHere, there []*objectThere) error {
 
 // note adds a finding; why is what kept it from being repaired.
 func (c *check) note(key objstore.Key, x *ill, why error) {
-	node, text := c.l.node(), fmt.Sprintf("%d bad blocks", x.bad)
+	node, text := c.e.self().Node, fmt.Sprintf("%d bad blocks", x.bad)
 	if x.at != nil {
 		node = x.at.Node
 	}
 	if x.lost {
 		text = "its tables are lost"
 	}
-	text = fmt.Sprintf("object %v (group %d): %s on node %d", key, c.l.id, text, node)
+	text = fmt.Sprintf("object %v (group %d): %s on node %d", key, c.id, text, node)
 	if why != nil {
 		text += ": " + why.Error()
 	}

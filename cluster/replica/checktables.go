@@ -25,7 +25,8 @@ func (e *Engine) checkTables() {
 				return
 			}
 			if l := g.served(); l != nil && e.ctx.Err() == nil {
-				l.checkTables()
+				c := check{worker: l.tenure.worker()}
+				c.tables()
 			}
 		})
 		since = now
@@ -52,12 +53,12 @@ func (e *Engine) rest(d time.Duration) bool {
 	return wait.Sleep(e.ctx, d) == nil
 }
 
-// checkTables compares one group's objects, as long as we stay its primary.
-func (l *leading) checkTables() {
-	rate := l.e.agreed().Settings.ScrubSpeed
-	l.mu.Lock()
-	data, ok := l.local.data, l.serves() && len(l.members) > 0
-	l.mu.Unlock()
+// tables compares one group's objects, as long as we stay its primary.
+func (c *check) tables() {
+	rate := c.e.agreed().Settings.ScrubSpeed
+	var data *objstore.Group
+	var ok bool
+	c.t.Inspect(func(v View) { data, ok = v.Data, v.Serves && !v.isAlone() })
 	if !ok || rate <= 0 {
 		return
 	}
@@ -67,21 +68,21 @@ func (l *leading) checkTables() {
 	}
 	for _, key := range keys {
 		var differ []*member
-		for r, more := l.e.layers(copyPart), true; more && len(differ) == 0; {
+		for r, more := c.e.layers(copyPart), true; more && len(differ) == 0; {
 			var mine *objstore.Unit
 			var err error
-			if mine, more, differ, err = l.tablesDiffer(key, r); err != nil {
+			if mine, more, differ, err = c.tablesDiffer(key, r); err != nil {
 				return // the group moved on; the next round has it
 			}
-			if !l.e.rest(time.Duration(float64(max(presentBytes(mine), objstore.BlockSize)) / float64(rate) * float64(time.Second))) {
+			if !c.e.rest(time.Duration(float64(max(presentBytes(mine), objstore.BlockSize)) / float64(rate) * float64(time.Second))) {
 				return
 			}
 			r = behind(r, mine)
 		}
-		l.e.Stats.Compared.Add(1)
+		c.e.Stats.Compared.Add(1)
 		if len(differ) > 0 {
-			l.e.Stats.Differ.Add(1)
-			l.e.log.Error("replicas differ", "group", l.id, "object", key.String(), "finding", l.differs(key, differ[0]),
+			c.e.Stats.Differ.Add(1)
+			c.e.log.Error("replicas differ", "group", c.id, "object", key.String(), "finding", c.differs(key, differ[0]),
 				"next", "run `sheep cluster check`")
 		}
 	}
@@ -97,15 +98,15 @@ func behind(r objstore.Range, part *objstore.Unit) objstore.Range {
 
 // tablesDiffer says what the next part of an object is here, and which replicas have another, also
 // at a quiet moment.
-func (l *leading) tablesDiffer(key objstore.Key, r objstore.Range) (mine *objstore.Unit, more bool, differ []*member, err error) {
-	mine, more, differ, err = l.partDiffers(key, r)
+func (c *check) tablesDiffer(key objstore.Key, r objstore.Range) (mine *objstore.Unit, more bool, differ []*member, err error) {
+	mine, more, differ, err = c.partDiffers(key, r)
 	for try := 0; err == nil && len(differ) > 0 && try < differTries; try++ {
-		if try > 0 && !l.e.rest(checkPause) {
-			return nil, false, nil, l.e.ctx.Err()
+		if try > 0 && !c.e.rest(checkPause) {
+			return nil, false, nil, c.e.ctx.Err()
 		}
 		var resume func()
-		if resume, err = l.tenure.pause(l.e.ctx, key); err == nil {
-			mine, more, differ, err = l.partDiffers(key, r)
+		if resume, err = c.t.pause(c.e.ctx, key); err == nil {
+			mine, more, differ, err = c.partDiffers(key, r)
 			resume()
 		}
 	}
@@ -114,8 +115,8 @@ func (l *leading) tablesDiffer(key objstore.Key, r objstore.Range) (mine *objsto
 
 // partDiffers looks once. It leaves out replicas that have lost the object's tables: that is their
 // scrub's affair.
-func (l *leading) partDiffers(key objstore.Key, r objstore.Range) (mine *objstore.Unit, more bool, differ []*member, err error) {
-	here, there, err := l.tenure.object(l.e.ctx, key)
+func (c *check) partDiffers(key objstore.Key, r objstore.Range) (mine *objstore.Unit, more bool, differ []*member, err error) {
+	here, there, err := c.t.object(c.e.ctx, key)
 	if err != nil {
 		return nil, false, nil, err
 	}
@@ -163,8 +164,8 @@ func alike(a, b *objstore.Unit) bool {
 }
 
 // differs is what a person is told of an object that is another on a replica.
-func (l *leading) differs(key objstore.Key, m *member) string {
-	return fmt.Sprintf("object %v (group %d): node %d and node %d differ", key, l.id, l.node(), m.Node)
+func (c *check) differs(key objstore.Key, m *member) string {
+	return fmt.Sprintf("object %v (group %d): node %d and node %d differ", key, c.id, c.e.self().Node, m.Node)
 }
 
 // presentBytes is how much an object holds.
@@ -173,15 +174,4 @@ func presentBytes(u *objstore.Unit) (n int64) {
 		eachPresent(u, func(versionBlock, uint32) { n += objstore.BlockSize })
 	}
 	return n
-}
-
-// inSyncMembers are the other members of the set. mu is held.
-func (l *leading) inSyncMembers() []*member {
-	var list []*member
-	for _, m := range l.members {
-		if m.inSync() {
-			list = append(list, m)
-		}
-	}
-	return list
 }

@@ -198,6 +198,17 @@ func (l *leading) member(m state.Member) *member {
 	return nil
 }
 
+// inSyncMembers are the other members of the set. mu is held.
+func (l *leading) inSyncMembers() []*member {
+	var list []*member
+	for _, m := range l.members {
+		if m.inSync() {
+			list = append(list, m)
+		}
+	}
+	return list
+}
+
 // dropEnded forgets members whose incarnation ended but who stay named in the set because it would
 // fall below min-copies (R10): they never answer again, and what they had beyond us nobody was told
 // of. mu is held.

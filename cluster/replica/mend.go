@@ -21,9 +21,9 @@ func (c *check) repair(ctx context.Context, key objstore.Key, s *sight) (why err
 		x, err := &s.ills[i], error(nil)
 		switch {
 		case x.lost && x.at == nil:
-			err = c.l.healer.replaceLost(key, nil, forCheck)
+			err = c.t.healer().replaceLost(key, nil, forCheck)
 		case x.lost:
-			err = c.l.tenure.restore(x.at, key)
+			err = c.t.restore(x.at, key)
 		case x.at != nil:
 			x.blocks, err = c.badBlocks(ctx, key, x.at, s.unit)
 			if hidden := x.bad - len(x.blocks); err == nil && hidden > 0 {
@@ -34,7 +34,7 @@ func (c *check) repair(ctx context.Context, key objstore.Key, s *sight) (why err
 			why = err
 		}
 		for k := range x.blocks {
-			if err := c.l.healer.renew(&x.blocks[k]); err != nil {
+			if err := c.t.healer().renew(&x.blocks[k]); err != nil {
 				why = err
 			}
 			if ctx.Err() != nil {
@@ -58,7 +58,7 @@ func (c *check) badBlocks(ctx context.Context, key objstore.Key, m *member, u *o
 	if u == nil {
 		return nil, errLater // ours comes first
 	}
-	there := &objectThere{ctx: ctx, l: c.l, m: m, key: key}
+	there := c.t.objectOn(ctx, m, key, 0)
 	var mu sync.Mutex // guards bad
 	var asking errgroup.Group
 	asking.SetLimit(askedMax)

@@ -33,6 +33,9 @@ func (v View) takesOver() bool { return v.l.takesOver() }
 // members are the other members of the in-sync set.
 func (v View) members() []*member { return v.l.inSyncMembers() }
 
+// isAlone says that no other node is in sync, or is being brought up to date.
+func (v View) isAlone() bool { return len(v.l.members) == 0 }
+
 // position describes the primary's copy.
 func (v View) position() *wire.Position { return v.l.where() }
 
