@@ -58,7 +58,7 @@ func (g *group) lead(b *wire.Batch) {
 	}
 	g.leading, g.following = l, nil
 	if len(g.agree.Disputed) > 0 {
-		g.e.wg.Go(l.settle)
+		g.e.wg.Go((&settler{l.tenure.worker()}).settle)
 	}
 	l.setMembers()
 	l.takeover.ask(l, b)

@@ -59,25 +59,17 @@ func (g *group) tellRival(c *wire.Conn, f *wire.Frame, b *wire.Batch) {
 }
 
 // findRival asks a node for its disputing copy.
-func (l *leading) findRival(ctx context.Context, node state.NodeID) (*rival, error) {
-	if node == l.node() {
-		l.mu.Lock()
-		defer l.mu.Unlock()
-		if l.ended() {
-			return nil, errNotPrimary
-		}
-		if r := l.ownRival(); r != nil {
-			return r, nil
-		}
-		return nil, errNoRival
+func (s *settler) findRival(ctx context.Context, node state.NodeID) (*rival, error) {
+	if node == s.e.self().Node {
+		return s.t.ownRival()
 	}
-	r := &rival{at: l.newMember(l.e.agreed().Current(node), true)}
+	r := &rival{at: s.t.outsider(s.e.agreed().Current(node))}
 	ctx, cancel := context.WithTimeout(ctx, callLimit)
 	defer cancel()
 	if err := r.at.peer().connect(ctx); err != nil {
 		return nil, err
 	}
-	a, err := l.ask(ctx, r.at, wire.KindSyncStart, flagRival, nil, nil, nil)
+	a, err := s.t.ask(ctx, r.at, wire.KindSyncStart, flagRival)
 	if a.Status == wire.StatusGone {
 		return nil, errNoRival
 	} else if err != nil {
@@ -95,8 +87,8 @@ func (l *leading) findRival(ctx context.Context, node state.NodeID) (*rival, err
 
 // confirm returns nil if the node still has the same copy. After its drive has failed, the answers
 // may have come from an empty one.
-func (r *rival) confirm(ctx context.Context, l *leading) error {
-	now, err := l.findRival(ctx, state.NodeID(r.Node))
+func (s *settler) confirm(ctx context.Context, r *rival) error {
+	now, err := s.findRival(ctx, state.NodeID(r.Node))
 	if err == nil && (now.Token != r.Token || now.flushed != r.flushed) {
 		return errLater
 	}
@@ -104,9 +96,9 @@ func (r *rival) confirm(ctx context.Context, l *leading) error {
 }
 
 // versions lists its objects. A damaged one has the zero version.
-func (r *rival) versions(ctx context.Context, l *leading) (map[objstore.Key]wire.Number, error) {
+func (r *rival) versions(ctx context.Context, t *Tenure) (map[objstore.Key]wire.Number, error) {
 	if r.at != nil {
-		return l.tenure.listOf(ctx, r.at, r.flags)
+		return t.listOf(ctx, r.at, r.flags)
 	}
 	own, err := versions(r.own.data, true)
 	list := map[objstore.Key]wire.Number{}
@@ -117,25 +109,25 @@ func (r *rival) versions(ctx context.Context, l *leading) (map[objstore.Key]wire
 }
 
 // pair describes an object on both sides.
-func (r *rival) pair(ctx context.Context, l *leading, key objstore.Key, since uint64) (*objectPair, error) {
-	here, _, err := l.tenure.object(ctx, key)
+func (s *settler) pair(ctx context.Context, r *rival, key objstore.Key, since uint64) (*objectPair, error) {
+	here, _, err := s.t.object(ctx, key)
 	if err != nil {
 		return nil, err
 	}
-	var theirs object = &objectThere{ctx: ctx, l: l, m: r.at, key: key, flags: r.flags}
+	var theirs object = s.t.objectOn(ctx, r.at, key, r.flags)
 	if r.at == nil {
-		theirs = r.object(ctx, l.tenure, key)
+		theirs = r.object(ctx, s.t, key)
 	}
 	p := &objectPair{key: key, since: since, flushed: r.flushed.LSN,
-		ours: &olderObject{object: here, g: l.group}, theirs: &olderObject{object: theirs, g: l.group}}
-	if err := errors.Join(p.ours.describe(l.e.layers(copyPart)), p.theirs.describe(l.e.layers(copyPart))); err != nil {
+		ours: s.t.older(here, 0, false), theirs: s.t.older(theirs, 0, false)}
+	if err := errors.Join(p.ours.describe(s.e.layers(copyPart)), p.theirs.describe(s.e.layers(copyPart))); err != nil {
 		return nil, err
 	}
 	if here.data.ObjectDamaged(key) {
-		if err := l.healer.replaceLost(key, nil, forCopy); err != nil {
+		if err := s.t.healer().replaceLost(key, nil, forCopy); err != nil {
 			return nil, err
 		}
 		p.ours.described = false
 	}
-	return p, p.ours.describe(l.e.layers(copyPart))
+	return p, p.ours.describe(s.e.layers(copyPart))
 }

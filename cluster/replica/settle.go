@@ -28,62 +28,67 @@ const (
 
 var errUnbounded = errors.New("too many objects differ, or it is not known which")
 
+// settler takes those steps during one tenure.
+type settler struct{ worker }
+
 // settle is the goroutine of a grant that began with a dispute.
-func (l *leading) settle() {
+func (s *settler) settle() {
 	unbounded := map[state.NodeID]bool{}
 	for {
-		l.mu.Lock()
-		sg, ended, serves, sound := l.agree, l.ended(), l.serves(), l.local.state == whole
-		l.mu.Unlock()
+		var sg *state.Group
+		var ended, serves, sound bool
+		s.t.Inspect(func(v View) { sg, ended, serves, sound = v.Group, v.ended(), v.Serves, v.isWhole() })
 		if ended {
 			return
 		}
 		for _, node := range sg.Disputed {
 			i := slices.IndexFunc(sg.Differences, func(d state.Difference) bool { return d.Node == node })
 			var err error
-			switch m := l.e.agreed(); {
+			switch m := s.e.agreed(); {
 			case !m.InService(m.Current(node)):
 			case i < 0 && sound && !unbounded[node]:
-				err = l.report(l.e.comparers, func() (state.Difference, error) { return l.compareWith(l.e.ctx, sg, node) })
+				err = s.report(s.e.comparers, func() (state.Difference, error) { return s.compareWith(s.e.ctx, sg, node) })
 				unbounded[node] = errors.Is(err, errUnbounded)
 			case i >= 0 && serves && sg.Differences[i].Chosen:
-				err = l.report(l.e.examiners, func() (state.Difference, error) { return l.regain(l.e.ctx, sg.Differences[i]) })
+				err = s.report(s.e.examiners, func() (state.Difference, error) { return s.regain(s.e.ctx, sg.Differences[i]) })
 			}
-			if err != nil && !errors.Is(err, errNotPrimary) && l.e.ctx.Err() == nil {
-				l.e.log.sparsely("cannot compare or restore the writes of disputing copies", node, l.id, err)
+			if err != nil && !errors.Is(err, errNotPrimary) && s.e.ctx.Err() == nil {
+				s.e.log.sparsely("cannot compare or restore the writes of disputing copies", node, s.id, err)
 			}
 		}
-		if wait.Sleep(l.e.ctx, lostPause) != nil {
+		if wait.Sleep(s.e.ctx, lostPause) != nil {
 			return
 		}
 	}
 }
 
 // report takes a step when it is the group's turn, and tells raft which difference is left.
-func (l *leading) report(turns chan struct{}, step func() (state.Difference, error)) error {
+func (s *settler) report(turns chan struct{}, step func() (state.Difference, error)) error {
 	select {
 	case turns <- struct{}{}:
-	case <-l.e.ctx.Done():
+	case <-s.e.ctx.Done():
 		return errNotPrimary
 	}
 	d, err := step()
 	if <-turns; err != nil {
 		return err
 	}
-	l.mu.Lock()
-	if l.ended() || l.local.data == nil {
-		l.mu.Unlock()
+	change := state.SetChange{Group: s.id, To: state.NoNode}
+	s.t.Inspect(func(v View) {
+		if !v.ended() && v.Data != nil {
+			change.Term, change.Compared = v.Term, &state.Comparison{Difference: d, At: state.LogEntry(v.Data.Last())}
+		}
+	})
+	if change.Compared == nil {
 		return errNotPrimary
 	}
-	change := state.SetChange{Group: l.id, Term: l.term, To: state.NoNode, Compared: &state.Comparison{Difference: d, At: state.LogEntry(l.local.data.Last())}}
-	l.mu.Unlock()
-	l.e.proposer.propose(&state.Command{Sync: &state.SyncChange{By: l.e.self(), Changes: []state.SetChange{change}}})
+	s.e.proposer.propose(&state.Command{Sync: &state.SyncChange{By: s.e.self(), Changes: []state.SetChange{change}}})
 	return nil
 }
 
 // compareWith finds what we lack of a node's copy. Neither changes meanwhile.
-func (l *leading) compareWith(ctx context.Context, sg *state.Group, node state.NodeID) (d state.Difference, _ error) {
-	r, err := l.findRival(ctx, node)
+func (s *settler) compareWith(ctx context.Context, sg *state.Group, node state.NodeID) (d state.Difference, _ error) {
+	r, err := s.findRival(ctx, node)
 	if err != nil {
 		return d, err
 	}
@@ -91,12 +96,12 @@ func (l *leading) compareWith(ctx context.Context, sg *state.Group, node state.N
 	if !r.Position.Syncing && numbering.Newer(r.Position.Last, wire.Number(r.flushed)) {
 		d.Last = state.LogEntry(r.Position.Last)
 	}
-	theirs, err := r.versions(ctx, l)
-	here, _, failed := l.tenure.object(ctx, 0)
+	theirs, err := r.versions(ctx, s.t)
+	here, _, failed := s.t.object(ctx, 0)
 	if err = cmp.Or(err, failed); err != nil {
 		return d, err
 	}
-	m, mine, damaged := l.e.agreed(), historyOf(here.data), false
+	m, mine, damaged := s.e.agreed(), historyOf(here.data), false
 	families := map[objstore.Vid][]*state.VDI{}
 	for _, v := range m.VDIs {
 		if !v.Dead() {
@@ -112,10 +117,10 @@ func (l *leading) compareWith(ctx context.Context, sg *state.Group, node state.N
 		since, differs := r.forkOf(mine, here.data.VersionOf(key), version)
 		// Of a family that has another home, only the writes count that it has left behind.
 		t := m.TransferOf(key.Root())
-		if !differs || !l.isHome(m, family[0]) && (includes(mine, version) || t != nil && t.To == l.id.Pool()) {
+		if !differs || !s.t.isHome(m, family[0]) && (includes(mine, version) || t != nil && t.To == s.id.Pool()) {
 			continue
 		}
-		p, err := r.pair(ctx, l, key, since)
+		p, err := s.pair(ctx, r, key, since)
 		if err != nil {
 			return d, err
 		}
@@ -131,8 +136,8 @@ func (l *leading) compareWith(ctx context.Context, sg *state.Group, node state.N
 	if damaged && len(d.Layers) == 0 { // a person has to hear of it
 		return d, errUnbounded
 	}
-	if err = r.confirm(ctx, l); err == nil && len(d.Layers) == 0 {
-		l.e.log.summed(slog.LevelWarn, "disputes end without a decision: the lost writes have been overwritten or deleted since")
+	if err = s.confirm(ctx, r); err == nil && len(d.Layers) == 0 {
+		s.e.log.summed(slog.LevelWarn, "disputes end without a decision: the lost writes have been overwritten or deleted since")
 	}
 	return d, err
 }
@@ -180,8 +185,8 @@ func (p *objectPair) lostLayers(m *state.Map, family []*state.VDI, recorded bool
 }
 
 // regain writes the lost blocks again. It can be repeated at any point, because their VDIs wait.
-func (l *leading) regain(ctx context.Context, d state.Difference) (left state.Difference, err error) {
-	switch err = l.regainLayers(ctx, &d); {
+func (s *settler) regain(ctx context.Context, d state.Difference) (left state.Difference, err error) {
+	switch err = s.regainLayers(ctx, &d); {
 	case errors.Is(err, errNoRival) && !d.Absent:
 		d.Absent = true
 		return d, nil
@@ -193,27 +198,27 @@ func (l *leading) regain(ctx context.Context, d state.Difference) (left state.Di
 	defer cancel()
 	// A set that is too small flushes nothing, and may need the disputing node to grow. That node
 	// disputes again if the entries are lost (state.Settlement).
-	if err = l.tenure.Flush(ctx); errors.Is(err, errLow) {
-		if now := l.tenure.State(); now.Serves {
+	if err = s.t.Flush(ctx); errors.Is(err, errLow) {
+		if now := s.t.State(); now.Serves {
 			err = now.Store.SyncWait()
 		}
 	}
 	return d, err
 }
 
-func (l *leading) regainLayers(ctx context.Context, d *state.Difference) error {
-	r, err := l.findRival(ctx, d.Node)
+func (s *settler) regainLayers(ctx context.Context, d *state.Difference) error {
+	r, err := s.findRival(ctx, d.Node)
 	if err != nil || state.LogEntry(r.flushed) != d.Flushed {
 		return cmp.Or(err, errNoRival)
 	}
 	var unreadable error
 	for _, lost := range d.Layers {
-		m, key := l.e.agreed(), objstore.MakeKey(lost.Root, lost.Index)
+		m, key := s.e.agreed(), objstore.MakeKey(lost.Root, lost.Index)
 		v := m.VDI(lost.Vid)
-		if v == nil || !l.isHome(m, v) {
+		if v == nil || !s.t.isHome(m, v) {
 			continue
 		}
-		p, err := r.pair(ctx, l, key, lost.Since)
+		p, err := s.pair(ctx, r, key, lost.Since)
 		if err != nil {
 			return err
 		}
@@ -223,19 +228,19 @@ func (l *leading) regainLayers(ctx context.Context, d *state.Difference) error {
 		ends := func(below *state.VDI) bool { // it may have been deleted since the comparison
 			return !below.Dead() || slices.ContainsFunc(lostOf(d, key), func(o state.LostLayer) bool { return o.Vid == below.Vid })
 		}
-		if err := p.eachLost(m, v, ends, func(their *stackBlock, _ bool) error { return l.regainBlock(ctx, p, v, their) }); err != nil {
+		if err := p.eachLost(m, v, ends, func(their *stackBlock, _ bool) error { return s.regainBlock(ctx, p, v, their) }); err != nil {
 			return err
 		}
 	}
-	return cmp.Or(r.confirm(ctx, l), unreadable)
+	return cmp.Or(s.confirm(ctx, r), unreadable)
 }
 
-func (l *leading) regainBlock(ctx context.Context, p *objectPair, v *state.VDI, their *stackBlock) error {
+func (s *settler) regainBlock(ctx context.Context, p *objectPair, v *state.VDI, their *stackBlock) error {
 	en, err := p.entryFor(v, their)
 	if err != nil {
 		return err
 	}
-	return l.tenure.Append(ctx, Change{Job: regain, Key: p.key, Load: en, Number: func(tx Tx) error {
+	return s.t.Append(ctx, Change{Job: regain, Key: p.key, Load: en, Number: func(tx Tx) error {
 		if zero := *en; en.Kind == objstore.KindBad { // which does not create its layer
 			zero.Kind = objstore.KindZero
 			if _, err := tx.Number(zero); err != nil {

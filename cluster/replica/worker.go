@@ -30,6 +30,9 @@ func (v View) ended() bool { return v.l.ended() }
 // takesOver says that the members are being made equal.
 func (v View) takesOver() bool { return v.l.takesOver() }
 
+// isWhole says that the primary's copy is as its log says.
+func (v View) isWhole() bool { return v.l.local.state == whole }
+
 // members are the other members of the in-sync set.
 func (v View) members() []*member { return v.l.inSyncMembers() }
 
@@ -110,4 +113,19 @@ func (t *Tenure) objectOn(ctx context.Context, m *member, key objstore.Key, flag
 // older treats an object as one of a copy that is not in sync.
 func (t *Tenure) older(o object, common uint64, disowned bool) *olderObject {
 	return &olderObject{object: o, g: t.l.group, common: common, disowned: disowned}
+}
+
+// isHome reports whether the group serves a VDI's objects (R25).
+func (t *Tenure) isHome(m *state.Map, d *state.VDI) bool { return t.l.isHome(m, d) }
+
+// ownRival returns this node's disputing copy.
+func (t *Tenure) ownRival() (r *rival, err error) {
+	t.Inspect(func(v View) {
+		if v.ended() {
+			err = errNotPrimary
+		} else if r = v.l.ownRival(); r == nil {
+			err = errNoRival
+		}
+	})
+	return r, err
 }
