@@ -103,6 +103,13 @@
 // node serves as its primary. [Tenure.Append] numbers their entries, and jobRules says what each
 // job waits for. In the other direction the engine knows only Config.TransferFrame and [Coder].
 //
+// Checks, scrubs and repairs are in this package, because they share the protocol for reading other
+// copies with resyncs. They too know the primary only by its Tenure (worker.go):
+//
+//	check    compares the replicas, for a person or for the scrub
+//	healer   repairs bad blocks and lost objects; leading.repair calls it for a request
+//	settler  compares disputing copies, and writes their blocks again (R40)
+//
 // # Files
 //
 //	the engine     engine.go  inuse.go  due.go  table.go  sparse.go
@@ -129,7 +136,7 @@
 //	check, repair  check.go  mend.go  checktables.go  rot.go  repair.go  source.go  damage.go
 //	               writeoff.go  badblock.go  badreads.go  and the package internal/badblock
 //	encoded data   encodedread.go  smallread.go  decode.go  shardcalls.go  notices.go  holdernode.go
-//	for jobs       runtime.go  tenure.go  append.go  coder.go
+//	for jobs       runtime.go  tenure.go  append.go  coder.go  worker.go
 //
 // # Goroutines
 //
