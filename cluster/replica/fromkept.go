@@ -25,7 +25,9 @@ func (h *healer) healFromKept(bad *objstore.BlockError) error {
 		return errNoCopy
 	}
 	for _, c := range sg.Old {
-		if b := m.Current(c.Node); c.Term > 0 && !isTarget(sg.Target, c.Node) && m.InService(b) && h.healFrom(b, mine, bad) {
+		b := m.Current(c.Node)
+		isKept := c.Term > 0 && !isTarget(sg.Target, c.Node)
+		if isKept && m.InService(b) && h.healFrom(b, mine, bad) {
 			return nil
 		}
 	}

@@ -117,7 +117,9 @@ func (s *settler) compareWith(ctx context.Context, sg *state.Group, node state.N
 		since, differs := r.forkOf(mine, here.data.VersionOf(key), version)
 		// Of a family that has another home, only the writes count that it has left behind.
 		t := m.TransferOf(key.Root())
-		if !differs || !s.t.isHome(m, family[0]) && (includes(mine, version) || t != nil && t.To == s.id.Pool()) {
+		arrives := t != nil && t.To == s.id.Pool()
+		isElsewhere := !s.t.isHome(m, family[0]) && (includes(mine, version) || arrives)
+		if !differs || isElsewhere {
 			continue
 		}
 		p, err := s.pair(ctx, r, key, since)

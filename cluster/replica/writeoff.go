@@ -30,6 +30,8 @@ const (
 
 // mayWriteOff says why an object cannot be written off now.
 func (h *healer) mayWriteOff(v View, key objstore.Key, why purpose) error {
+	overwrites := why == forChange || why == forResync
+	meetsOtherCopy := why == forCopy || why == forResync
 	switch {
 	case v.ended() || !h.e.cfg.Leased() || !v.Store.Listed():
 		return errLater
@@ -37,11 +39,11 @@ func (h *healer) mayWriteOff(v View, key objstore.Key, why purpose) error {
 	case why == forRead && v.Store.MissesMany() && h.e.agreed().FamilyLives(key.Root()):
 		return errNoCopy
 	// The files may be put back, and the resync would overwrite what an older copy has.
-	case (why == forChange || why == forResync) && v.expectsFiles() && h.e.agreed().FamilyLives(key.Root()):
+	case overwrites && v.expectsFiles() && h.e.agreed().FamilyLives(key.Root()):
 		return errNoCopy
 	case why == forCheck && v.expectsFiles(): // it ends that wait, also in a pool with a code
 	// Without records its shards would not be rebuilt, and an older copy may bring those back.
-	case h.t.Coder() != nil && len(v.Group.Old) > 0 && why != forCopy && why != forResync:
+	case h.t.Coder() != nil && len(v.Group.Old) > 0 && !meetsOtherCopy:
 		return errNoCopy
 	case v.mayHaveSent(key): // that replica may be about to join with the same version
 		return errLater

@@ -94,7 +94,8 @@ func (s *story) beginnings() (list []group) {
 				n.changed[object] = true
 			}
 			lengths /= entries + 1
-			if n.is = absent; s.failover {
+			n.is = absent
+			if s.failover {
 				g.kept = min(g.kept, int8(len(n.log)))
 			}
 		}
@@ -180,7 +181,8 @@ func (s *story) walk(t *testing.T) {
 	var v *visit
 	mayHappen := func(e event, g group) { w.reach(v.number, e, &g) }
 	happens := func(e event, g group) {
-		if to := w.reach(v.number, e, &g); v.first {
+		to := w.reach(v.number, e, &g)
+		if v.first {
 			w.moves = append(w.moves, [2]int32{v.number, to})
 		}
 	}

@@ -106,7 +106,8 @@ func (g group) repairs(next func(event, group)) {
 		after := g
 		n := &after.nodes[m]
 		was := n.drive
-		if n.drive = works; was == works || n.is == out {
+		n.drive = works
+		if was == works || n.is == out {
 			continue
 		}
 		if was == full {
@@ -125,7 +126,8 @@ func (g group) repairs(next func(event, group)) {
 
 // open leaves a node with no entries that it could send.
 func (n *node) open() {
-	if n.oldest = 0; !n.mixture {
+	n.oldest = 0
+	if !n.mixture {
 		n.oldest = int8(len(n.log) + 1)
 	}
 }
@@ -175,7 +177,8 @@ func (g group) takeBack(m int8, alone bool) group {
 	if n.drive == failed {
 		n.drive = missing
 	}
-	if n.is = starting; alone {
+	n.is = starting
+	if alone {
 		n.is = inService
 	}
 	if g.resuming && (alone || g.reportedLost) { // clients cannot know what the last resume recovered
