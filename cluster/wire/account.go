@@ -13,6 +13,10 @@ import (
 // A host has connections for each of its VDIs, and one account for all. So a connection leaves as
 // much room as its own requests hold, and a deep queue does not keep the other VDIs out (R41).
 
+// loneBytes is the size up to which a connection's only request always fits. Other connections may
+// have filled the account with their first requests, or with those of connections that have ended.
+const loneBytes = 32 << 10
+
 // roomPause is how often a connection that waits for room tries again.
 const roomPause = 2 * time.Millisecond
 
@@ -25,6 +29,10 @@ func (c *Conn) Account() *connlimit.Account { return c.account }
 // Charge charges n bytes of a request that is being handled, if they fit.
 func (c *Conn) Charge(n int) error {
 	if c.account == nil {
+		return nil
+	}
+	if n <= loneBytes && c.handled.CompareAndSwap(0, int64(n)) {
+		c.account.Add(n)
 		return nil
 	}
 	err := c.account.TakeLeaving(n, c.spare(n))

@@ -65,3 +65,32 @@ func TestAClientThatDoesNotReadHoldsOnlyItsShare(t *testing.T) {
 		}
 	}
 }
+
+func TestLoneRequestFitsAFullAccount(t *testing.T) {
+	const budget = 1 << 20
+	table := connlimit.New(connlimit.Limits{Clients: 100, Handshakes: 10, RequestBytes: budget}, slog.New(slog.DiscardHandler))
+	l, err := net.Listen("tcp", "127.0.0.1:0")
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer l.Close()
+	nc, err := net.Dial("tcp", l.Addr().String())
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer nc.Close()
+	table.Arrive(nc)
+	entry, c := table.Find(nc), NewConn(nc, &echo{})
+	entry.Admit(connlimit.Frames, connlimit.User{Name: "host"})
+	c.ChargeTo(entry.Account())
+	entry.Account().Add(budget)
+	if c.Charge(loneBytes+1) == nil {
+		t.Error("a large request fits")
+	}
+	if err := c.Charge(loneBytes); err != nil {
+		t.Error("the only request:", err)
+	}
+	if c.Charge(1) == nil {
+		t.Error("a second request fits")
+	}
+}
