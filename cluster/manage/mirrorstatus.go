@@ -61,6 +61,7 @@ type MirrorStatus struct {
 	Moments   int      `json:"moments,omitempty" description:"how many moments this site's history has"`
 	OtherSite string   `json:"otherSite,omitempty" description:"nodes of the other site, with commas, as this site's service knows them"`
 
+	Emptied    bool     `json:"emptied,omitempty" description:"all VDIs have left the set at its primary site, so no lag is too long"`
 	Unmirrored []string `json:"unmirrored,omitempty" description:"VDIs that are in no set, and have the name of a renamed or deleted member of this one"`
 }
 
@@ -75,6 +76,8 @@ type MirrorReport struct {
 	Equal time.Time `json:"equal,omitzero" description:"the standby has all writes until this time, by the clock of the site that gets the report"`
 	Every int       `json:"every,omitempty" description:"seconds between two rounds"`
 	Error string    `json:"error,omitempty" description:"why the round failed"`
+	// Emptied comes without Equal, because the standby's copies may lack their last writes.
+	Emptied bool `json:"emptied,omitempty" description:"all VDIs have left the set at its primary site"`
 	// OtherSite is for the service's own site.
 	OtherSite string `json:"otherSite,omitempty" description:"the nodes of the other site that the service was given, with commas"`
 	Self      bool   `query:"self" json:"-" description:"1: do not pass it on to the other nodes"`
@@ -85,6 +88,8 @@ type MirrorNews struct {
 	Equal time.Time
 	Every time.Duration
 	Error string
+
+	Emptied bool
 }
 
 // MirrorStatusOf describes a set at the time now.
@@ -112,8 +117,9 @@ func MirrorStatusOf(m *state.Map, set *state.MirrorSet, news MirrorNews, now tim
 	if equal := cmp.Or(news.Equal, set.Equal); !equal.IsZero() && now.Sub(equal) > -ClockSlack {
 		st.Lag = new(max(0, now.Sub(equal)).Seconds())
 	}
-	if st.Emptied() { // it has nothing to lose, whatever becomes of its standby
-		st.Lag, st.Error = new(0.0), ""
+	st.Emptied = news.Emptied && set.Role == state.MirrorStandby
+	if set.Role == state.MirrorPrimary && len(st.VDIs) == 0 { // it has nothing to lose, whatever becomes of its standby
+		st.Emptied, st.Lag, st.Error = true, new(0.0), ""
 	}
 	switch {
 	case set.Role == state.MirrorDemoting || set.Role == state.MirrorYielding:
@@ -128,7 +134,7 @@ func MirrorStatusOf(m *state.Map, set *state.MirrorSet, news MirrorNews, now tim
 		st.Condition = MirrorMoving
 	case st.Lag == nil && set.Equal.IsZero():
 		st.Condition = MirrorNoCopy
-	case st.Lag == nil || *st.Lag > st.LagLimit:
+	case st.Lag == nil || *st.Lag > st.LagLimit && !st.Emptied:
 		st.Condition = MirrorLagging
 	case set.Role == state.MirrorPrimary && slices.ContainsFunc(st.VDIs, func(name string) bool { return !copied(m, name) }):
 		st.Condition = MirrorNoCopy
@@ -141,9 +147,6 @@ func MirrorStatusOf(m *state.Map, set *state.MirrorSet, news MirrorNews, now tim
 	}
 	return st
 }
-
-// Emptied reports whether this is the primary site of a set that all VDIs have left.
-func (st *MirrorStatus) Emptied() bool { return st.Role == state.MirrorPrimary && len(st.VDIs) == 0 }
 
 // copied says that the standby has confirmed a snapshot of a VDI.
 func copied(m *state.Map, name string) bool {

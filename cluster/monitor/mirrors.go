@@ -47,6 +47,8 @@ type serviceNote struct {
 	every time.Duration
 	fault string
 	peers string // MirrorReport.OtherSite
+
+	emptied bool // all VDIs have left the set
 }
 
 // current is the error of a service that still reports.
@@ -78,7 +80,7 @@ func (s *Monitor) NoteMirror(m *state.Map, r manage.MirrorReport) {
 			notes.equal = equal
 		}
 	}
-	n := serviceNote{at: now, every: time.Duration(min(max(0, r.Every), mirrorEveryMax)) * time.Second, fault: oneLine(r.Error)}
+	n := serviceNote{at: now, every: time.Duration(min(max(0, r.Every), mirrorEveryMax)) * time.Second, fault: oneLine(r.Error), emptied: r.Emptied}
 	if r.Site == "" || r.Site == m.Site() {
 		n.peers = oneLine(r.OtherSite)
 		notes.own = n
@@ -109,7 +111,7 @@ func (s *Monitor) Mirrors(m *state.Map) (list []manage.MirrorStatus) {
 		if set.Role == state.MirrorPrimary {
 			puller, idler = idler, puller
 		}
-		news := manage.MirrorNews{Equal: notes.equal, Every: puller.every, Error: puller.current(now)}
+		news := manage.MirrorNews{Equal: notes.equal, Every: puller.every, Error: puller.current(now), Emptied: puller.emptied}
 		if set.Role != state.MirrorStandby {
 			news.Error = cmp.Or(news.Error, idler.current(now))
 		}

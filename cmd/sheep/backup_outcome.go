@@ -57,7 +57,8 @@ func staleCopies(sets []manage.MirrorStatus, copies []string) error {
 	var stale []error
 	for _, set := range sets {
 		names := slices.DeleteFunc(slices.Clone(set.VDIs), func(name string) bool { return !slices.Contains(copies, name) })
-		if len(names) > 0 && set.Lag != nil && *set.Lag > standbyLagMax.Seconds() {
+		behind := set.Lag != nil && *set.Lag > standbyLagMax.Seconds()
+		if len(names) > 0 && behind && !set.Emptied {
 			stale = append(stale, fmt.Errorf("the backups of %s hold old data, because mirror set %s has a lag of %s: "+
 				"`sheep mirror status` has the next step", units.Some(names, namesShown), set.Name, set.LagText()))
 		}

@@ -30,6 +30,9 @@ func TestEmptiedSetIsNoFailure(t *testing.T) {
 			a.Errorf("while the standby is silent, the primary site is %s", st.Condition)
 		}
 		b.pull(mirror.Idle)
+		if st := b.status(); st.Lag == nil || *st.Lag < manage.MirrorLagLimit.Seconds() {
+			a.Errorf("the standby's copy is old, and its lag is %s", st.LagText())
+		}
 		for _, at := range []*site{a, b} {
 			v := at.service()
 			list, err := v.Verify(v.ctx, set, nil)

@@ -85,6 +85,8 @@ type Result struct {
 	Bytes    int64  // of the streams
 	Warnings []string
 	Err      error
+
+	emptied bool // the other site has offered no VDIs
 }
 
 // Once brings each set up to date with what was written before the call. The error says why no set
@@ -369,6 +371,7 @@ func (r *round) tell(ctx context.Context, res Result, pulled bool, every time.Du
 	if errors.Is(res.Err, errDiverged) { // the maps say so
 		res.Err = nil
 	}
+	res.emptied = r.current && len(r.offer.VDIs) == 0
 	here := r.here
 	if pulled && r.set != nil && r.set.Role == state.MirrorStandby { // the round may have made it one
 		here.Sets = []manage.MirrorStatus{{MirrorSet: *r.set}}
@@ -390,7 +393,8 @@ func (s *Service) report(ctx context.Context, to *Site, before manage.Mirrors, r
 	if to == s.Here {
 		report.OtherSite = strings.Join(s.There.given, ",")
 	}
-	if current {
+	report.Emptied = res.emptied
+	if current && !res.emptied {
 		report.Equal = before.Now
 	}
 	if res.Err != nil {

@@ -193,5 +193,7 @@ func find(list manage.Mirrors, name string) *state.MirrorSet {
 
 // emptied reports whether a site is the primary one of a set that all VDIs have left.
 func emptied(list manage.Mirrors, name string) bool {
-	return slices.ContainsFunc(list.Sets, func(st manage.MirrorStatus) bool { return st.Name == name && st.Emptied() })
+	return slices.ContainsFunc(list.Sets, func(st manage.MirrorStatus) bool {
+		return st.Name == name && st.Role == state.MirrorPrimary && st.Emptied
+	})
 }
