@@ -107,7 +107,7 @@ func (cr *connRequest) discharge() {
 	if cr.waits {
 		cr.conn.Account().EndWait(cr.cost)
 	}
-	cr.conn.Discharge(cr.cost)
+	cr.conn.Discharge(cr.IO.Vid, cr.cost)
 	cr.cost, cr.waits = 0, false
 }
 
@@ -136,7 +136,9 @@ func (e *Engine) relay(c *wire.Conn, f *wire.Frame, b *wire.Batch) {
 	sg := e.agreed().Group(state.GroupID(f.Group))
 	switch {
 	case sg == nil || sg.Primary != e.self():
-		e.forward(c, f, sg, b)
+		var io wire.IO
+		_ = io.Parse(m.Meta) // the primary refuses a malformed request
+		e.forward(c, f, sg, io.Vid, b)
 		return
 	case f.Flags&relayedOnce == 0:
 		// the client reaches us: it means another node. Serving it here would supersede its own
@@ -153,14 +155,14 @@ func (e *Engine) relay(c *wire.Conn, f *wire.Frame, b *wire.Batch) {
 }
 
 // forward passes a relayed request to its primary, and the answer back.
-func (e *Engine) forward(c *wire.Conn, f *wire.Frame, sg *state.Group, b *wire.Batch) {
+func (e *Engine) forward(c *wire.Conn, f *wire.Frame, sg *state.Group, vid uint32, b *wire.Batch) {
 	if f.Flags&relayedOnce != 0 || sg == nil || sg.Primary.Node == state.NoNode {
 		e.answer(c, f, wire.StatusNotPrimary, (&wire.Moved{Index: e.agreed().Index}).Append(nil), b)
 		return
 	}
 	h := wire.Header{Kind: wire.KindRelay, Flags: f.Flags | relayedOnce, Group: f.Group, Term: f.Term}
 	id, cost := f.ID, requestBytes+len(f.Data)
-	if c.Charge(cost) != nil {
+	if c.Charge(vid, cost) != nil {
 		e.answer(c, f, wire.StatusBusy, (&wire.Moved{}).Append(nil), b)
 		return
 	}
@@ -171,13 +173,13 @@ func (e *Engine) forward(c *wire.Conn, f *wire.Frame, sg *state.Group, b *wire.B
 		if a != nil {
 			back.Status, back.Term, meta, data = a.Status, a.Term, a.Meta, a.Data
 		}
-		c.Discharge(cost)
+		c.Discharge(vid, cost)
 		c.Send(&back, meta, data, nil)
 		b.Flush(c)
 	}, b)
 	buf.Release()
 	if !ok {
-		c.Discharge(cost)
+		c.Discharge(vid, cost)
 		e.answer(c, f, wire.StatusBehind, (&wire.Moved{}).Append(nil), b)
 	}
 }
@@ -205,7 +207,7 @@ func (e *Engine) serve(c *wire.Conn, f *wire.Frame, kind wire.Kind, meta []byte,
 	if kind == wire.KindRead {
 		cost += int(min(r.IO.Len, objstore.ObjectSize))
 	}
-	if c.Charge(cost) != nil {
+	if c.Charge(r.IO.Vid, cost) != nil {
 		r.Status = wire.StatusBusy
 		b.Complete(&r.Request)
 		return

@@ -65,7 +65,7 @@ func (p *flushPoll) begin(g *group, flush *wire.Request, b *wire.Batch) {
 	case what != proceed:
 	case l.log.commit <= l.durable:
 		p.durable.Set(g.id.Index())
-	case p.r.conn.Charge(requestBytes) == nil:
+	case p.r.conn.Charge(p.r.IO.Vid, requestBytes) == nil:
 		p.r.cost += requestBytes
 		p.left.Add(1)
 		r := new(*flush)

@@ -13,9 +13,10 @@ import (
 // A host has connections for each of its VDIs, and one account for all. So a connection leaves as
 // much room as its own requests hold, and a deep queue does not keep the other VDIs out (R41).
 
-// loneBytes is the size up to which a connection's only request always fits. Other connections may
-// have filled the account with their first requests, or with those of connections that have ended.
-const loneBytes = 32 << 10
+// A VDI's only request on a connection always fits, if it has loneBytes at most. Other VDIs may
+// have filled the account, or the connection's part of it. The VDIs of a connection are told apart
+// in loneSlots classes, which bounds what it holds beyond its account.
+const loneBytes, loneSlots = 16 << 10, 16
 
 // roomPause is how often a connection that waits for room tries again.
 const roomPause = 2 * time.Millisecond
@@ -26,20 +27,20 @@ func (c *Conn) ChargeTo(a *connlimit.Account) { c.account = a }
 // Account is nil if the connection's memory is not bounded by one.
 func (c *Conn) Account() *connlimit.Account { return c.account }
 
-// Charge charges n bytes of a request that is being handled, if they fit.
-func (c *Conn) Charge(n int) error {
+// Charge charges n bytes of a VDI's request that is being handled, if they fit.
+func (c *Conn) Charge(vid uint32, n int) error {
 	if c.account == nil {
 		return nil
 	}
-	if n <= loneBytes && c.handled.CompareAndSwap(0, int64(n)) {
+	ofVDI := &c.handledOf[vid%loneSlots]
+	if n <= loneBytes && ofVDI.Load() == 0 {
 		c.account.Add(n)
-		return nil
+	} else if err := c.account.TakeLeaving(n, c.spare(n)); err != nil {
+		return err
 	}
-	err := c.account.TakeLeaving(n, c.spare(n))
-	if err == nil {
-		c.handled.Add(int64(n))
-	}
-	return err
+	c.handled.Add(int64(n))
+	ofVDI.Add(int64(n))
+	return nil
 }
 
 // spare is the room that a request of n bytes must find beyond its own. It counts n once more,
@@ -52,9 +53,10 @@ func (c *Conn) spare(n int) int {
 }
 
 // Discharge undoes Charge.
-func (c *Conn) Discharge(n int) {
+func (c *Conn) Discharge(vid uint32, n int) {
 	if c.account != nil {
 		c.handled.Add(-int64(n))
+		c.handledOf[vid%loneSlots].Add(-int64(n))
 		c.account.Add(-n)
 	}
 }

@@ -84,13 +84,16 @@ func TestLoneRequestFitsAFullAccount(t *testing.T) {
 	entry.Admit(connlimit.Frames, connlimit.User{Name: "host"})
 	c.ChargeTo(entry.Account())
 	entry.Account().Add(budget)
-	if c.Charge(loneBytes+1) == nil {
+	if c.Charge(7, loneBytes+1) == nil {
 		t.Error("a large request fits")
 	}
-	if err := c.Charge(loneBytes); err != nil {
+	if err := c.Charge(7, loneBytes); err != nil {
 		t.Error("the only request:", err)
 	}
-	if c.Charge(1) == nil {
+	if c.Charge(7, 1) == nil {
 		t.Error("a second request fits")
+	}
+	if err := c.Charge(8, loneBytes); err != nil {
+		t.Error("the only request of another VDI:", err)
 	}
 }

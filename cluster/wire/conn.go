@@ -47,6 +47,8 @@ type Conn struct {
 	account *connlimit.Account // see account.go
 	handled atomic.Int64       // bytes that Charge has charged to it
 
+	handledOf [loneSlots]atomic.Int64 // the same, by VDI
+
 	mu      sync.Mutex // guards what follows
 	segs    []segment  // queued, oldest first
 	queued  int        // bytes in segs
