@@ -43,16 +43,19 @@ func (c *catalog) addPreparations() {
 }
 
 func (c *catalog) addLinters() {
+	const lastRelease = `"$(scripts/releases | awk 'END { print $3 }')"`
+	all := c.add("all-scripts", long|gate, computes, "scripts/check-shell")
+	all.needs, all.inputs = []string{"shellcheck"}, []string{everything}
 	for _, l := range []struct{ name, needs, line string }{
 		{"names", "", `scripts/check-names`},
 		{"gofmt", "", `git ls-files -co --exclude-standard '*.go' | xargs gofmt -l | (! grep .)`},
 		{"staticcheck", "go", `tool=$(scripts/go-tool staticcheck); "$tool" ./...; cd integrations/csi; "$tool" ./...`},
 		{"vet", "go", `go vet ./...; go vet -C integrations/csi ./...`},
 		{"api", "go history", "scripts/check-api"},
-		{"plain", "history", `go run ./tests/tools/plain "$(scripts/releases | awk 'END { print $3 }')"`},
+		{"plain", "history", "go run ./tests/tools/plain " + lastRelease},
 		{"deadcode", "go", `scripts/check-deadcode`},
 		{"actionlint", "", `"$(scripts/go-tool actionlint)" .github/workflows/*.yml`},
-		{"shellcheck", "shellcheck", `scripts/check-shell`},
+		{"shellcheck", "shellcheck history", "scripts/check-shell " + lastRelease},
 		{"tsc", "tsc", `tsc -p cluster/admin/page`},
 		{"ruff", "ruff", `cd integrations/cinder; ruff check --no-cache; ruff format --no-cache --diff`},
 		{"mypy", "mypy", `cd integrations/cinder; mypy --cache-dir /dev/null`},
@@ -208,7 +211,7 @@ func (c *catalog) addSimulations() {
 		{"simulation/copies", ci | gate, sim, "-run ^TestSimulation$ -sim.seeds 7", "-sim.first"},
 		{"simulation/one-copy", ci | gate, sim, "-run ^TestSimulation$ -sim.seeds 3 -sim.copies 1", "-sim.first"},
 		// One seed takes the detector through the node, replication, the store and the client.
-		{"race/one-seed", ci | gate, sim, "-run ^TestSimulation$ -sim.seeds 1 -sim.faults 4", "-sim.first"},
+		{"race/one-seed", long | gate, sim, "-run ^TestSimulation$ -sim.seeds 1 -sim.faults 4", "-sim.first"},
 		{"aimed", long | gate, sim, "-run ^TestAimedFaults$ -sim.aimed 500", "-sim.first"},
 		{"backups/1", long | gate, archive, "-run YearOfBackups -model.seed 1 -model.runs 120", ""},
 		{"backups/2", long, archive, "-run YearOfBackups -model.seed 2 -model.runs 120", ""},
