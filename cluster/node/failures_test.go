@@ -13,6 +13,7 @@ import (
 	"github.com/sheepdog-go/sheepdog/cluster/node"
 	"github.com/sheepdog-go/sheepdog/cluster/state"
 	"github.com/sheepdog-go/sheepdog/internal/app/daemon"
+	"github.com/sheepdog-go/sheepdog/tests/tier"
 	"github.com/sheepdog-go/sheepdog/tests/world"
 )
 
@@ -31,6 +32,7 @@ func holds(m *world.Machine) (groups int) {
 // nothing that it held counts for anything before it was brought up to date, and what is no longer
 // its to hold is dropped.
 func TestFailure07NodeReturnsAfterManyEpochs(t *testing.T) {
+	tier.Long(t)
 	run(t, 5, func(t *testing.T, w *world.World) {
 		set(w, "rebuild-after", "5s")
 		late := follower(w)
@@ -448,6 +450,7 @@ func TestServiceWithoutALeader(t *testing.T) {
 // Each time costs two epochs at most, its going and its coming. Nothing is given to others, and
 // when it stays it is well.
 func TestFailure19Flapping(t *testing.T) {
+	tier.Long(t)
 	run(t, 4, func(t *testing.T, w *world.World) {
 		m := follower(w)
 		id := m.Node().Self().Node

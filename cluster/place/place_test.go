@@ -8,6 +8,8 @@ import (
 	"time"
 
 	"pgregory.net/rapid"
+
+	"github.com/sheepdog-go/sheepdog/tests/tier"
 )
 
 // check asserts what must hold of every assignment: distinct nodes, as many as there can be, zones
@@ -169,6 +171,7 @@ var shapes = []shape{
 // fair share, and what the newest node made move by its fair share. With equal weights that share
 // is 1/n of all data; so n+1 nodes move at most 1.1/(n+1).
 func TestPlacementTable(t *testing.T) {
+	tier.Long(t)
 	const groups, copies = 2048, 3
 	rows := []int{3, 4, 5, 6, 8, 10, 12, 16, 20, 30, 50, 100, 200, 300}
 	table := make([]string, len(rows))

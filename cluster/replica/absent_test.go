@@ -13,6 +13,7 @@ import (
 	"github.com/sheepdog-go/sheepdog/cluster/state"
 	"github.com/sheepdog-go/sheepdog/cluster/wire"
 	"github.com/sheepdog-go/sheepdog/objstore"
+	"github.com/sheepdog-go/sheepdog/tests/tier"
 	"github.com/sheepdog-go/sheepdog/tests/world"
 )
 
@@ -79,6 +80,7 @@ func (p *pair) reading() <-chan error {
 
 // While writes wait for a missing copy, a read of a bad block waits for it too.
 func TestR34ReadWaitsForAMissingCopy(t *testing.T) {
+	tier.Long(t)
 	for name, begin := range absences {
 		for _, aLeads := range []bool{false, true} {
 			for _, tables := range []bool{false, true} {

@@ -13,6 +13,7 @@ import (
 	"github.com/sheepdog-go/sheepdog/cluster/state"
 	"github.com/sheepdog-go/sheepdog/cluster/wire"
 	"github.com/sheepdog-go/sheepdog/objstore"
+	"github.com/sheepdog-go/sheepdog/tests/tier"
 	"github.com/sheepdog-go/sheepdog/tests/world"
 )
 
@@ -275,6 +276,7 @@ func TestR19ObjectsAheadAreCompared(t *testing.T) {
 
 // The same for an object that the dead primary had deleted, which no version shows.
 func TestR19DeletionAheadIsCompared(t *testing.T) {
+	tier.Long(t)
 	compareAhead(t, func(r *one) *world.Machine {
 		if err := r.disk.Close(); err != nil {
 			r.T.Fatal(err)

@@ -31,7 +31,7 @@ const forgery = "x\x1b[1A\u009b2K\r\nForged"
 // TestUsersTextStaysText fills what clients and tenants choose with control characters. Then it
 // runs every command that asks a node, in every style and under both names.
 func TestUsersTextStaysText(t *testing.T) {
-	tier.Slow(t)
+	tier.Long(t)
 	w := startWays(t)
 	none, reversed := state.Member{Node: state.NoNode}, "a\u202eb"
 	for _, cmd := range []state.Command{

@@ -99,7 +99,7 @@ func (r *runner) goTest(mutation string, args ...string) error {
 
 func environment(mutation string) []string {
 	// rapid must not record a deliberate failure in testdata, nor spend time on minimizing it.
-	return append(os.Environ(), selector+"="+mutation, "RAPID_NOFAILFILE=1", "RAPID_SHRINKTIME=1ms")
+	return append(os.Environ(), selector+"="+mutation, "SHEEP_LONG_TESTS=1", "RAPID_NOFAILFILE=1", "RAPID_SHRINKTIME=1ms")
 }
 
 func (r *runner) binary(pkg string) string {

@@ -13,6 +13,7 @@ import (
 	"github.com/sheepdog-go/sheepdog/cluster/manage"
 	"github.com/sheepdog-go/sheepdog/cluster/rescue"
 	"github.com/sheepdog-go/sheepdog/cluster/state"
+	"github.com/sheepdog-go/sheepdog/tests/tier"
 )
 
 // While both sides of a rescue run, World.Map is the rescued side's, and World.Check fails for the
@@ -205,10 +206,8 @@ func TestN7RescuedDrivesAreNotInherited(t *testing.T) {
 
 // TestN7PowerCutDuringUndo cuts the node's power at several times after the command.
 func TestN7PowerCutDuringUndo(t *testing.T) {
-	step := int64(3)
-	if testing.Short() {
-		step = 29
-	}
+	tier.Long(t)
+	const step = 3
 	for cutAt, reached := int64(1), true; reached; cutAt += step {
 		Run(t, Options{Groups: 2}, func(t *testing.T, w *World) {
 			k := w.rescueByMistake(t)
