@@ -34,8 +34,8 @@ type Config struct {
 	// LargeWriteBytes is where a write goes to its slots at once and only
 	// its table entries are journaled (64 KiB).
 	LargeWriteBytes int
-	// SlowSync is the time of a sync from which on a write of SoonBytesMax with Entry.Soon is
-	// journaled with its data (0.5 ms; negative: always). Smaller ones need less, in proportion.
+	// SlowSync is the time of a sync from which on large writes with Entry.Soon are
+	// journaled with their data (0.5 ms; negative: always).
 	SlowSync time.Duration
 	// DirtyBytesMax bounds what is written and not yet synced (64 MiB), so
 	// that a flush never waits for a flood. Past it large writes meet

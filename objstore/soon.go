@@ -23,9 +23,7 @@ func (s *Store) bypassesJournal(e *Entry) bool {
 // mayWriteTwice says whether the journal should take a large write, which the checkpoint then has
 // to write again.
 func (s *Store) mayWriteTwice(n int) bool {
-	// That saves two syncs, and costs the transfer of the data.
-	gains := s.sync.floor.get() >= s.cfg.SlowSync*time.Duration(n)/SoonBytesMax
-	if !gains || int64(n) > min(SoonBytesMax, s.journal.segBytes/2) || s.Space().scarce() {
+	if int64(n) > min(SoonBytesMax, s.journal.segBytes/2) || s.sync.floor.get() < s.cfg.SlowSync || s.Space().scarce() {
 		return false
 	}
 	p := s.Pressure()

@@ -81,12 +81,8 @@ func TestRule4MarkIsIgnored(t *testing.T) {
 	for name, journals := range map[string]func(r *soonRig) bool{
 		"too large": func(r *soonRig) bool { return r.journals(SoonBytesMax/BlockSize+1, true) },
 		"fast syncs": func(r *soonRig) bool {
-			r.syncsTake(50 * time.Microsecond)
-			return r.journals(32, true)
-		},
-		"syncs that are fast for its size": func(r *soonRig) bool {
 			r.syncsTake(400 * time.Microsecond)
-			return !r.journals(32, true) || r.journals(SoonBytesMax/BlockSize, true)
+			return r.journals(32, true)
 		},
 		"only the transfer is slow": func(r *soonRig) bool {
 			r.journals(SoonBytesMax/BlockSize, true)
