@@ -262,7 +262,7 @@ open_rescue() {
   CLI_LIMIT=180 needs "it is rescued" on 1 cluster rescue -f
   if is_too_old; then
     raise_level --force
-  else
+  elif [ "$old_level" != "$newest_level" ]; then
     shows "the lost nodes keep the level" eval '{ ! on 1 cluster upgrade --force; } 2>"$row/refusal" && grep "does not respond" "$row/refusal"'
   fi
   # Until then a read would take a snapshot, for which one copy is too few.
