@@ -65,8 +65,10 @@ func (s *Situation) equalize(theirs *Copy) Step {
 		return MakeEqual
 	case theirs.Ahead || ours.Ahead: // the logs do not tell how the objects differ
 		return MakeEqual
-	case theirs.Last.LSN > 0 && !numbering.Has(&numbering.History{Last: ours.Last, Terms: ours.Terms}, theirs.Last):
-		return MakeEqual // it has entries of a term that we have ended
+	case theirs.Last.Term != ours.Last.Term:
+		// It may have entries of a term that we have ended. Or the last takeover has skipped it, and
+		// that takeover's entry hides that our objects were ahead.
+		return MakeEqual
 	case theirs.Last.LSN+1 < s.OldestEntry: // we have restarted since the entries that it lacks
 		return MakeEqual
 	}

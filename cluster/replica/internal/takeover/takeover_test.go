@@ -66,6 +66,8 @@ func TestDecide(t *testing.T) {
 		{"a later term goes before a longer log", "1111", members{"114"}, nil, HandOver, 0},
 		{"we have restarted", "111", members{"11"}, func(s *Situation) { s.OldestEntry = 4 }, MakeEqual, 0},
 		{"a member has entries that we have ended", "114", members{"1111"}, nil, MakeEqual, 0},
+		{"a member lacks a takeover's entry, and may have been skipped", "1114", members{"111"}, nil, MakeEqual, 0},
+		{"a member has that entry", "11144", members{"1114"}, nil, SendEntries, 0},
 		{"the longest is not in service yet", "1", members{"1", "111 starting"}, nil, Wait, 1},
 		{"the longest is suspected", "1", members{"111 suspected"}, nil, Wait, 0},
 		{"the second best can lead", "1", members{"111 starting", "11"}, nil, HandOver, 1},
