@@ -56,6 +56,9 @@ func (d *disk) untilRoom(what string, err error, call func() error) error {
 	return err
 }
 
+// WaitsForRoom reports whether the file system refuses writes now.
+func (s *Store) WaitsForRoom() bool { return s.disk.waits() > 0 }
+
 // waits says for how long writes have waited so; 0: they do not.
 func (d *disk) waits() time.Duration {
 	if since := d.waiting.Load(); since != 0 {

@@ -234,7 +234,12 @@ func (s *stores) openStore(dir string, others bool) (*objstore.Store, error) {
 	var self atomic.Pointer[objstore.Store]
 	cfg.MayEnd = func() bool {
 		st := self.Load()
-		return st == nil && others || st != nil && slices.ContainsFunc(s.disks(), func(d *disk) bool { return d.store != st && d.usable() && d.store.Late() == 0 })
+		if st == nil {
+			return others
+		}
+		return slices.ContainsFunc(s.disks(), func(d *disk) bool {
+			return d.store != st && d.usable() && d.store.Late() == 0 && !d.store.WaitsForRoom()
+		})
 	}
 	cfg.OnOpening = func(progress string) { s.opening.Store(dir, progress) }
 	st, err := objstore.Open(cfg)

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/sheepdog-go/sheepdog/cluster/state"
+	"github.com/sheepdog-go/sheepdog/objstore"
 	"github.com/sheepdog-go/sheepdog/tests/world"
 )
 
@@ -106,4 +107,39 @@ func TestFailure29RecordWithoutRoom(t *testing.T) {
 			})
 		})
 	}
+}
+
+// Drives that share a thin pool refuse writes together, and giving one up would help nobody.
+func TestDrivesThatAllRefuseWritesStay(t *testing.T) {
+	world.Run(t, world.Options{Nodes: 1, Disks: 3, Groups: 64}, func(t *testing.T, w *world.World) {
+		m := w.Machine(0)
+		stores := m.Node().Stores()
+		var full atomic.Bool
+		full.Store(true)
+		m.Disturb(func(op, name string) error {
+			if full.Load() && op == "write" && strings.Contains(name, "/journal/") {
+				return syscall.ENOSPC
+			}
+			return nil
+		})
+		done := make(chan error, len(stores))
+		for _, st := range stores {
+			unused := st.Group(1000)
+			if err := unused.Stage(&objstore.Entry{Kind: objstore.KindNoop, Number: objstore.Number{Term: 1, LSN: 1}}); err != nil {
+				t.Fatal(err)
+			}
+			go func() { done <- st.SyncWait() }()
+		}
+		w.Pass(1500 * time.Millisecond)
+		if len(done) > 0 {
+			t.Errorf("a sync has not waited: %v", <-done)
+		}
+		full.Store(false)
+		w.Pass(time.Second)
+		for _, st := range stores {
+			if err := st.Err(); err != nil {
+				t.Error(err)
+			}
+		}
+	})
 }
