@@ -61,19 +61,24 @@ func (g *Gate) Command(m *state.Map, c *Caller, cmd *state.Command) error {
 		cmd.By, cmd.Tenant = r.User.Name, r.User.Tenant
 	}
 	if !manages {
-		return cmp.Or(grantsAllow(m, r.User, cmd), readsPreconditions(r.User, cmd))
+		return cmp.Or(grantsAllow(m, r.User, cmd), allowsPreconditions(r.User, cmd))
 	}
 	if err := m.CheckTenant(r.User, cmd); err != nil {
 		return deny("%v", err)
 	}
-	return readsPreconditions(r.User, cmd)
+	return allowsPreconditions(r.User, cmd)
 }
 
-// readsPreconditions refuses a precondition whose outcome would tell of another user's VDI.
-func readsPreconditions(u *state.User, c *state.Command) error {
+// allowsPreconditions refuses a precondition whose outcome would tell of another user's VDI, or
+// would renew its ETag.
+func allowsPreconditions(u *state.User, c *state.Command) error {
 	for _, p := range c.If.List() {
-		if u.RightTo(p.Name) < state.MayRead {
-			return lacks(u, state.MayRead, p.Name)
+		need := state.MayRead
+		if p.IsETag() {
+			need = state.MayWrite
+		}
+		if u.RightTo(p.Name) < need {
+			return lacks(u, need, p.Name)
 		}
 	}
 	return nil

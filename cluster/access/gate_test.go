@@ -134,6 +134,22 @@ func TestTheLeastRoleForACommand(t *testing.T) {
 	}
 }
 
+// A precondition tells of its VDI, and one with an ETag also renews that.
+func TestRightsForAPrecondition(t *testing.T) {
+	s := newSite(t)
+	for p, may := range map[state.Precondition]bool{
+		{Name: "mine", Match: "uid"}: true, {Name: "mine", Match: "uid.1"}: true,
+		{Name: "lent", Match: "uid"}: true, {Name: "lent", Match: "uid.1"}: false,
+		{Name: "theirs", Match: "uid"}: false,
+	} {
+		cmd := s.parse(`"setVDI":{"Name":"mine"}`)
+		cmd.If = cmd.If.And(p)
+		if err := s.Command(s.m, s.ann, cmd); may != (err == nil) || !may && !errors.Is(err, fs.ErrPermission) {
+			t.Errorf("%+v: %v", p, err)
+		}
+	}
+}
+
 // A false report of a backup would silence the alert for a missing one.
 func TestOnlyOperatorsReportBackups(t *testing.T) {
 	s := newSite(t)

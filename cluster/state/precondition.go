@@ -66,6 +66,9 @@ func (p Precondition) SameVDI() Precondition {
 	return Precondition{Name: p.Name, Match: uid}
 }
 
+// IsETag reports whether p names an ETag, which a successful command renews.
+func (p Precondition) IsETag() bool { return p.Match != p.SameVDI().Match }
+
 // Check refuses a map in which p does not hold.
 func (p Precondition) Check(m *Map) error {
 	uid, v := m.UID(p.Name), m.Newest(p.Name)
@@ -113,7 +116,7 @@ func (p Preconditions) And(more ...Precondition) Preconditions {
 // spendETags follows a command that was applied, so that its ETags match no second time.
 func (e *edit) spendETags(c *Command) {
 	for _, p := range c.If.List() {
-		if p.Match != p.SameVDI().Match {
+		if p.IsETag() {
 			e.revise(p.Name)
 		}
 	}
