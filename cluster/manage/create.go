@@ -168,11 +168,10 @@ func (m *Manager) RenameVDI(ctx context.Context, r RenameRequest) (VDI, error) {
 		return VDI{}, err
 	}
 	m = m.pinned(now, r.Name, "")
-	if remember := state.BeforeRename(now.Working(r.Name)); remember != nil {
+	if remember := now.BeforeRename(r.Name); remember != nil {
 		if _, err := m.Do(ctx, state.Command{SetVDI: remember}); err != nil {
 			return VDI{}, err
 		}
-		m = m.afterChange()
 	}
 	return m.changeVDI(ctx, now, r.To, state.Command{RenameVDI: &state.RenameVDI{Name: r.Name, New: r.To}})
 }

@@ -190,14 +190,6 @@ func (m *Manager) pinned(now *state.Map, name, snap string) *Manager {
 	return m.requiring(p)
 }
 
-// afterChange returns a manager for the steps that follow an operation's first change, which has
-// renewed the ETags. It requires only that the VDIs are the same.
-func (m *Manager) afterChange() *Manager {
-	next := *m
-	next.preconditions = sameVDIs(m.preconditions)
-	return &next
-}
-
 func sameVDIs(list []state.Precondition) (same []state.Precondition) {
 	for _, p := range list {
 		same = append(same, p.SameVDI())

@@ -28,15 +28,39 @@ func formerNames(attributes []Attribute) []string {
 // needs the right to rename.
 func (c *SetVDI) SetsFormerNames() bool { return formerNames(c.Attributes) != nil }
 
-// BeforeRename returns the command that has a mirrored VDI remember its name. It returns nil for
-// any other VDI, and if v is nil.
-func BeforeRename(v *VDI) *SetVDI {
-	if v == nil || v.Settings[MirrorSetting] == "" || slices.Contains(formerNames(v.Attributes), v.Name) {
-		return nil
+// BeforeRename returns the command that has a mirrored VDI remember its name, or nil. From level 12
+// on, the rename does that itself.
+func (m *Map) BeforeRename(name string) *SetVDI {
+	if v := m.Working(name); v != nil && !m.AtLevel(12) {
+		c, _ := rememberingName(v)
+		return c
+	}
+	return nil
+}
+
+// rememberingName returns that command, and the attributes after it. Both are nil if the VDI is in
+// no set, or its attributes have no room.
+func rememberingName(v *VDI) (*SetVDI, []Attribute) {
+	if v.Settings[MirrorSetting] == "" || slices.Contains(formerNames(v.Attributes), v.Name) {
+		return nil, nil
 	}
 	names := append(formerNames(v.Attributes), v.Name)
 	value := strings.Join(names[max(0, len(names)-formerNamesMax):], "/")
-	return &SetVDI{Name: v.Name, Attributes: []Attribute{{Key: []byte(formerNamesAttribute), Value: []byte(value)}}}
+	c := &SetVDI{Name: v.Name, Attributes: []Attribute{{Key: []byte(formerNamesAttribute), Value: []byte(value)}}}
+	attributes, err := changed(v.Attributes, c)
+	if err != nil {
+		return nil, nil
+	}
+	return c, attributes
+}
+
+// rememberName precedes the rename of a working VDI.
+func (e *edit) rememberName(v *VDI) {
+	if _, attributes := rememberingName(v); attributes != nil && e.m.AtLevel(12) {
+		v = e.vdi(v.Vid)
+		v.Attributes = attributes
+		e.putVDI(v)
+	}
 }
 
 // formerHolders returns the members of this site's primary sets that were renamed from a name,

@@ -62,7 +62,7 @@ func TestWhoJoinsTheSetOfARenamedMember(t *testing.T) {
 			case "forge":
 				m, _ = must(t, m, attribute(w[1], formerNamesAttribute, w[2]))
 			case "rename":
-				if remember := BeforeRename(m.Working(w[1])); remember != nil {
+				if remember := m.BeforeRename(w[1]); remember != nil {
 					m, _ = must(t, m, Command{SetVDI: remember})
 				}
 				fallthrough
@@ -89,7 +89,6 @@ func TestWhoJoinsTheSetOfARenamedMember(t *testing.T) {
 
 func TestFullSetTakesNoReplacement(t *testing.T) {
 	m := withMirroredTenant(t, 12, SetTenant{})
-	m, _ = must(t, m, Command{SetVDI: BeforeRename(m.Working("db"))})
 	for i := len(m.Members("acme.s")); i < mirrorVDIsMax; i++ {
 		m, _ = must(t, m, Command{CreateVDI: &CreateVDI{Name: fmt.Sprint("v", i), Size: 1}})
 		m, _ = must(t, m, vdiSetting(fmt.Sprint("v", i), MirrorSetting, "acme.s"))
@@ -97,6 +96,26 @@ func TestFullSetTakesNoReplacement(t *testing.T) {
 	m = after(t, m, "rename db old, create db")
 	if got := m.Unmirrored(m.MirrorSet("acme.s")); fmt.Sprint(got) != "[db]" {
 		t.Errorf("%v is reported", got)
+	}
+}
+
+func TestMemberWithFullAttributesIsRenamed(t *testing.T) {
+	for _, level := range []int{11, 12} {
+		m := withMirroredTenant(t, level, SetTenant{})
+		m, _ = must(t, m, attribute("db", "k", strings.Repeat("x", AttributesMax-10)))
+		if m.BeforeRename("db") != nil {
+			t.Errorf("level %d: a command that will be refused precedes the rename", level)
+		}
+		if m = after(t, m, "rename db old"); len(m.Working("old").Attributes) != 1 {
+			t.Errorf("level %d: the VDI has %d attributes", level, len(m.Working("old").Attributes))
+		}
+	}
+}
+
+// A command before the rename would spend an ETag even if the rename is refused.
+func TestRenameOfAMemberIsOneCommand(t *testing.T) {
+	if c := withMirroredTenant(t, 12, SetTenant{}).BeforeRename("db"); c != nil {
+		t.Errorf("%+v precedes it", c)
 	}
 }
 

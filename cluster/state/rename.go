@@ -27,6 +27,9 @@ func (e *edit) renameVDI(c *RenameVDI) *Error {
 	if err := e.keepsRights(c); err != nil {
 		return err
 	}
+	if !incomplete(c.Name) {
+		e.rememberName(v)
+	}
 	e.rename(c.Name, c.New)
 	e.res.Vid = v.Vid
 	moved := TenantOf(c.Name) != TenantOf(c.New)
