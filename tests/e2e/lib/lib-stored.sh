@@ -92,6 +92,13 @@ write_cluster() {
     [ -z "$secure" ] || writes "a tenant" write_tenant
     writes "NVMe grants, one of them in use" begin_nvme
   fi
+  if has 12; then
+    writes "a UID and an ETag" write_etag
+    writes "a protected snapshot" on 1 vdi set vm:monday protected=true
+    [ -z "$secure" ] || writes "one that a tenant has protected" write_own_protection
+    writes "a restore in place" write_in_place
+    writes "a rollback without a later write" write_rollback
+  fi
 
   writes "through clients that stay connected" begin_sessions
   if has 2; then
@@ -121,6 +128,20 @@ write_encoded() {
 write_tenant() {
   on 1 tenant create acme --size 8M && on 1 access create acme --tenant acme >"$row/acme.token" && as acme new_vdi acme.db
 }
+write_own_protection() {
+  on 1 tenant set acme --may-set protected && as acme snapshot acme.db own && as acme on 1 vdi set acme.db:own protected=true
+}
+field_of() { on 1 vdi info "$1" --json | jq -er ".$2"; }
+write_etag() {
+  new_vdi tagged && stale_etag=$(field_of tagged etag) && on 1 vdi set tagged iops=40000 &&
+    uid=$(field_of tagged uid) && etag=$(field_of tagged etag)
+}
+write_in_place() {
+  new_vdi repaired && on 1 backup run "$NODE_DIRS/archive" repaired && same_as repaired repaired:backup && write_to repaired &&
+    on 1 backup restore "$NODE_DIRS/archive" repaired --in-place -f && mv "$expected/repaired:backup" "$expected/repaired"
+}
+roll_back() { on 1 vdi rollback reset -s clean -f && same_as reset:clean reset; }
+write_rollback() { new_vdi reset && snapshot reset clean && write_to reset && roll_back; }
 
 standby_start() { JOIN=$(addr $standby) node_start $standby; }
 pull() { on $standby mirror run "sheep://$(addr 1)" ${secure:+--peer-token-file "$row/peer.token"}; }
@@ -128,7 +149,15 @@ write_mirror() {
   standby_start && wait_until 60 node_answers $standby && on $standby cluster format --copies 1 --pgs 4 &&
     wait_until 60 healthy $standby && new_vdi mirrored && on 1 vdi set mirrored mirror=shop || return
   [ -z "$secure" ] || { on 1 access create peer >"$row/peer.token" && on 1 access grant peer mirror shop; } || return
+  ! has 12 || write_former_members || return
   pull && cp "$expected/mirrored" "$row/pulled" && write_to mirrored
+}
+# One member is renamed, and the only member of another set is deleted.
+write_former_members() {
+  [ -z "$secure" ] || on 1 access grant peer mirror emptied || return
+  new_vdi member && on 1 vdi set member mirror=shop && new_vdi last && on 1 vdi set last mirror=emptied && pull &&
+    on 1 vdi rename member renamed && mv "$expected/member" "$expected/renamed" &&
+    on 1 vdi delete last --with-snapshots --purge -f && mv "$expected/last" "$row"
 }
 
 uuid_of() { on 1 nvme grant "$1" "$2" -r | cut -d ' ' -f 2 | grep .; }
@@ -301,6 +330,9 @@ finish_jobs() {
   fi
 }
 
+refuses() { expect_rc 1 on 1 "${@:2}" && says "$1" "$W/err"; } # refuses REGEX ARGUMENT...
+set_is_ok() { on "$1" mirror status --json | jq -e --arg set "$2" 'any(.sets[]; .name == $set and .condition == "ok")'; }
+trash_of() { on 1 vdi list --trash -r "$1" | cut -d ' ' -f 1 | grep .; }
 use_features() {
   shows "the setting holds" eval 'on 1 cluster set -r | grep "^resume-wait 3"'
   has 2 || return 0
@@ -318,4 +350,19 @@ use_features() {
   [ -z "$secure" ] || shows "the tenant has its VDI and its quota" as acme eval 'all_equal online acme.db && ! on 1 vdi create acme.more $size'
   shows "the NVMe host reads its block" eval 'host_connects && host connected check 7 && host connected disconnect'
   shows "its namespace keeps its UUID" test "$(uuid_of exported "$connected_host")" = "$uuid"
+  has 12 || return 0
+  shows "the UID and the ETag are unchanged" test "$(field_of tagged uid) $(field_of tagged etag)" = "$uid $etag"
+  shows "a stale ETag is refused" refuses "has changed" vdi set tagged iops=1 --if-match "$stale_etag"
+  shows "the stored ones match" eval 'on 1 vdi set tagged iops=41000 --if-match "$etag" && on 1 vdi set tagged iops=42000 --if-match "$uid"'
+  shows "the snapshot is protected" refuses "is protected" vdi delete vm -s monday -f
+  [ -z "$secure" ] || shows "the tenant ends its own protection" as acme eval 'refuses "is protected" vdi delete acme.db -s own -f &&
+    on 1 vdi set acme.db:own protected=false'
+  shows "the VDI that was restored in place is right" all_equal online repaired
+  shows "its archive gets only the changes" eval 'write_to repaired &&
+    on 1 backup run "$NODE_DIRS/archive" repaired --json | jq -e "map([.backups, .full]) == [[2, false]]"'
+  shows "and restores them" eval 'on 1 backup restore "$NODE_DIRS/archive" repaired again && is 1 again "$expected/repaired"'
+  shows "a repeated rollback adds nothing to the trash" eval 'items=$(trash_of reset) && roll_back && [ "$(trash_of reset)" = "$items" ]'
+  shows "a VDI with a member's former name joins the set" eval 'new_vdi member && on 1 vdi set member | grep -x mirror=shop'
+  shows "the standby gets both" eval 'pull && is $standby member "$expected/member" && is $standby renamed "$expected/renamed"'
+  shows "both sites keep the emptied set" eval 'set_is_ok 1 emptied && set_is_ok $standby emptied && is $standby last "$row/last"'
 }
