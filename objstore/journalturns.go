@@ -16,8 +16,9 @@ const (
 	journalTurn   = 70 * time.Millisecond // primaries add up to 50 ms
 	// The journal is crowded if it takes so many other writes for each one with Entry.Soon.
 	crowdedFactor = 8
-	// Turns go on while they raise the rate of the writes with Entry.Soon by half. Otherwise one
-	// period in journalTrials tries again.
+	// Turns go on while they raise the rate of the writes with Entry.Soon by half. A single one may
+	// fail to by chance. After futileMax in a row, only one period in journalTrials tries again.
+	futileMax     = 3
 	journalTrials = 8
 )
 
@@ -28,7 +29,7 @@ type journalTurns struct {
 	mu     sync.Mutex
 	period int64 // the number of this one
 	taken  bool  // it began with a turn
-	futile bool  // the last turn did not help
+	futile int   // how many turns in a row have not helped
 	inTurn int64 // the part of soon that came during the turn
 }
 
@@ -62,9 +63,11 @@ func (t *journalTurns) begin(period int64) {
 	outside, others := t.soon.Swap(0)-t.inTurn, t.others.Swap(0)
 	crowded := period == t.period+1 && outside >= turnFlushes && others >= crowdedFactor*outside
 	helped := 2*t.inTurn*int64(journalPeriod-journalTurn) >= 3*outside*int64(journalTurn)
-	if t.taken {
-		t.futile = !helped
+	if t.taken && helped {
+		t.futile = 0
+	} else if t.taken {
+		t.futile++
 	}
 	t.period, t.inTurn = period, 0
-	t.taken = crowded && (!t.futile || period%journalTrials == 0)
+	t.taken = crowded && (t.futile < futileMax || period%journalTrials == 0)
 }

@@ -12,9 +12,11 @@ func TestRule28JournalTurns(t *testing.T) {
 	for name, c := range map[string]struct {
 		beside, alone time.Duration // between two writes of the flushing writer
 		bulk          int           // writes in each millisecond
+		stalls        bool          // the flushing writer gains nothing in every third period
 		least, most   float64       // share of the time in which the bulk writer pauses
 	}{
 		"a database":            {beside: 8 * ms, alone: ms, bulk: 8, least: 0.1, most: 0.12},
+		"one on a noisy drive":  {beside: 8 * ms, alone: ms, bulk: 8, stalls: true, least: 0.1, most: 0.12},
 		"one with its own pace": {beside: 8 * ms, alone: 8 * ms, bulk: 8, most: 0.02},
 		"an occasional flush":   {beside: 200 * ms, alone: ms, bulk: 8},
 		"few other writes":      {beside: ms, alone: ms, bulk: 1},
@@ -26,6 +28,9 @@ func TestRule28JournalTurns(t *testing.T) {
 				gap, bulk := c.beside, c.bulk
 				if x.left() > 0 {
 					gap, bulk, paused = c.alone, 0, paused+ms
+				}
+				if c.stalls && now/journalPeriod%3 == 0 {
+					gap = c.beside
 				}
 				for range bulk {
 					x.staged(&Entry{})
