@@ -185,6 +185,7 @@ func TestR34WaitingReadOutlastsAPassingError(t *testing.T) {
 
 // The decision that lets writes continue without the missing copy also ends the wait of reads.
 func TestR34ReadFailsWhenTheMissingCopyIsNotAwaited(t *testing.T) {
+	tier.Long(t)
 	for name, begin := range absences {
 		t.Run(name, func(t *testing.T) {
 			withStrictPair(t, false, func(t *testing.T, p *pair) {

@@ -12,6 +12,7 @@ import (
 	"github.com/sheepdog-go/sheepdog/cluster/wire"
 	"github.com/sheepdog-go/sheepdog/internal/app/daemon"
 	"github.com/sheepdog-go/sheepdog/objstore"
+	"github.com/sheepdog-go/sheepdog/tests/tier"
 	"github.com/sheepdog-go/sheepdog/tests/world"
 )
 
@@ -65,6 +66,7 @@ func (d *oneCache) call(op, name string) error {
 // A VDI that flushes after each small write keeps a third of its rate beside one that writes 1 MiB
 // at depth 8, through the same client (store rules 22 and 28, R30).
 func TestSmallWriterBesideBulk(t *testing.T) {
+	tier.Long(t)
 	for name, slow := range map[string]func(*world.World, *world.Machine){
 		"drives": func(_ *world.World, m *world.Machine) { m.Disturb((&slowFiles{writes: map[string]int{}}).call) },
 		"cache":  func(_ *world.World, m *world.Machine) { m.Disturb((&oneCache{}).call) },

@@ -19,7 +19,7 @@ import (
 )
 
 var (
-	cellsFlag = flag.Int("damage.cells", 20, "how many cells of the table to run; 0: all that -run selects")
+	cellsFlag = flag.Int("damage.cells", 12, "how many cells of the table to run; 0: all that -run selects")
 	pairsFlag = flag.Bool("damage.pairs", false, "run a fixed selection of cells instead, which has all pairs of the dimensions' values")
 	skipFlag  = flag.Int("damage.skip", 0, "how many cells to leave out first; with one -damage.first, that divides the table into parts")
 	seedsFlag = flag.Int("damage.seeds", 2, "how many seeds to run with two damaged nodes")

@@ -10,6 +10,7 @@ import (
 
 	"github.com/sheepdog-go/sheepdog/cluster/health"
 	"github.com/sheepdog-go/sheepdog/cluster/manage"
+	"github.com/sheepdog-go/sheepdog/tests/tier"
 )
 
 // awaitAcknowledged waits until a node's status has the finding, acknowledged or not.
@@ -26,6 +27,7 @@ func acknowledge(w *World, m *Machine, code health.Code, d time.Duration) []heal
 }
 
 func TestAnAcknowledgementLastsUntilTheFindingGetsWorseOrEnds(t *testing.T) {
+	tier.Long(t)
 	Run(t, Options{Nodes: 5, Secure: true, Setup: named}, func(t *testing.T, w *World) {
 		awaitNames(w)
 		w.Create("vm", 64<<20)

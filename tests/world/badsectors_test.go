@@ -19,6 +19,7 @@ import (
 	"github.com/sheepdog-go/sheepdog/objstore"
 	"github.com/sheepdog-go/sheepdog/objstore/shard"
 	"github.com/sheepdog-go/sheepdog/objstore/stripe"
+	"github.com/sheepdog-go/sheepdog/tests/tier"
 )
 
 var sectorSeeds = flag.Int("sectors.seeds", 15, "how many clusters TestE7RandomBadSectors runs")
@@ -285,6 +286,7 @@ func (v *sectorVDI) recovers(lost []int) {
 }
 
 func TestE7RandomBadSectors(t *testing.T) {
+	tier.Long(t)
 	codes := []state.Coding{shardCode21, shardCode22, shardCode12, shardCode42, {Data: 3, Parity: 1}}
 	fates := []string{"all nodes up", "a node down", "a node lost"}
 	for seed := range *sectorSeeds {

@@ -9,10 +9,12 @@ import (
 
 	"github.com/sheepdog-go/sheepdog/cluster/manage"
 	"github.com/sheepdog-go/sheepdog/internal/app/daemon"
+	"github.com/sheepdog-go/sheepdog/tests/tier"
 )
 
 // A drive of an idle node dies. No operation may give up the other copy of its data.
 func TestNoPermissionRestsOnADeadDrive(t *testing.T) {
+	tier.Long(t)
 	maintenance := func(restart bool) func(*World, *manage.Client, string) string {
 		return func(w *World, c *manage.Client, node string) string {
 			_, err := c.StartMaintenance(w.Ctx, manage.MaintenanceRequest{Node: node, Restart: restart})

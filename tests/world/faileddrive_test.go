@@ -13,12 +13,14 @@ import (
 	"github.com/sheepdog-go/sheepdog/cluster/state"
 	"github.com/sheepdog-go/sheepdog/cluster/wire"
 	"github.com/sheepdog-go/sheepdog/objstore/vfs/simfs"
+	"github.com/sheepdog-go/sheepdog/tests/tier"
 )
 
 // TestR19DriveFailsDuringATakeover: a node is lost, so its groups have only min-copies members.
 // While these take over, a drive of one of them fails for good. Reads go on from the other copy,
 // and writes continue when the lost node is back.
 func TestR19DriveFailsDuringATakeover(t *testing.T) {
+	tier.Long(t)
 	causes := map[string]func(w *World, lost *Machine){
 		"the primary is killed": func(_ *World, lost *Machine) { lost.Kill() },
 		"the sets resume": func(w *World, lost *Machine) {

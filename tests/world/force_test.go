@@ -14,6 +14,7 @@ import (
 	"github.com/sheepdog-go/sheepdog/cluster/health"
 	"github.com/sheepdog-go/sheepdog/cluster/manage"
 	"github.com/sheepdog-go/sheepdog/cluster/state"
+	"github.com/sheepdog-go/sheepdog/tests/tier"
 )
 
 var forceSeeds = flag.Uint64("world.force", 0, "run TestForceKeepsItsPromise with this many random seeds too")
@@ -34,6 +35,7 @@ const (
 // TestForceKeepsItsPromise: nodes lose drives for good, while a guest writes. After one forced
 // recovery no group waits, and no object has lost more than the preview said.
 func TestForceKeepsItsPromise(t *testing.T) {
+	tier.Long(t)
 	type scenario struct {
 		nodes  int
 		atOnce bool
