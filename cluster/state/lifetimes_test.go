@@ -3,6 +3,7 @@ package state
 import (
 	"fmt"
 	"reflect"
+	"slices"
 	"strings"
 	"testing"
 
@@ -214,9 +215,13 @@ var transitions = []struct {
 		return before, s.m.VDI(s.must(Command{CloneVDI: &CloneVDI{Name: theDisk, Snap: "third", New: "acme.new"}}).Vid)
 	}},
 	{name: "rename", kept: wholeDisk, run: func(_ *testing.T, s diskSite) (_, _ *VDI) {
-		before := s.furnished()
+		before := *s.furnished()
 		s.must(Command{RenameVDI: &RenameVDI{Name: theDisk, New: "acme.new"}})
-		return before, s.m.Working("acme.new")
+		if s.m.AtLevel(12) { // it is mirrored
+			former := Attribute{Key: []byte(formerNamesAttribute), Value: []byte(theDisk)}
+			before.Attributes = slices.Concat(before.Attributes, []Attribute{former})
+		}
+		return &before, s.m.Working("acme.new")
 	}},
 	{name: "undelete", kept: wholeDisk &^ partExport, keptFrom6: partExport, run: func(_ *testing.T, s diskSite) (_, _ *VDI) {
 		before := s.furnished()
