@@ -66,8 +66,8 @@ func (s *Situation) equalize(theirs *Copy) Step {
 	case theirs.Ahead || ours.Ahead: // the logs do not tell how the objects differ
 		return MakeEqual
 	case theirs.Last.Term != ours.Last.Term:
-		// It may have entries of a term that we have ended. Or the last takeover has skipped it, and
-		// that takeover's entry hides that our objects were ahead.
+		// It may have entries of a term that we have ended. Or the last takeover has skipped it,
+		// and that takeover's entry hides that our objects were ahead.
 		return MakeEqual
 	case theirs.Last.LSN+1 < s.OldestEntry: // we have restarted since the entries that it lacks
 		return MakeEqual
