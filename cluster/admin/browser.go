@@ -62,7 +62,7 @@ func (s *Server) admitBrowser(r *http.Request) error {
 	}
 	err := s.checkOnThisNode(r)
 	if err == nil { // an open cluster has no audit log
-		s.log.Info("action from the status page", "request", r.Method+" "+r.URL.Path, "from", r.RemoteAddr)
+		s.log.Info("action from the status page", "request", r.Method+" "+r.URL.RequestURI(), "from", r.RemoteAddr)
 	}
 	return err
 }

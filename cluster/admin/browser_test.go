@@ -4,6 +4,7 @@ import (
 	"log/slog"
 	"net/http"
 	"net/http/httptest"
+	"strings"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -44,6 +45,18 @@ func TestOpenClusterTakesChangesOnlyFromLocalBrowsers(t *testing.T) {
 		if want := map[bool]int{true: http.StatusBadRequest, false: http.StatusForbidden}[c.allowed]; w.Code != want {
 			t.Errorf("%s: status %d: %s", c.name, w.Code, w.Body)
 		}
+	}
+}
+
+// Without force, a shrink only asks its question.
+func TestLogOfActionsShowsTheQuery(t *testing.T) {
+	var log strings.Builder
+	s := New(namedNode{}, Config{Logger: slog.New(slog.NewTextHandler(&log, nil))})
+	r := httptest.NewRequest(http.MethodPost, "/v1/vdis/a/shrink?force=1", nil)
+	r.RemoteAddr, r.Host = "127.0.0.1:50000", "localhost:7000"
+	r.Header.Set("Sec-Fetch-Site", "same-origin")
+	if err := s.admitBrowser(r); err != nil || !strings.Contains(log.String(), "POST /v1/vdis/a/shrink?force=1") {
+		t.Errorf("%v, and the log has %q", err, log.String())
 	}
 }
 
