@@ -65,8 +65,8 @@ func (s *Server) previewRoutes() []route {
 		mux.ServeHTTP(w, inner)
 		return streamed{}, nil
 	}
-	return []route{{pattern: "POST /v1/preview", id: "preview", need: access.Operator, harmless: true, strict: true, answer: answer,
-		in: previewRequest{}, out: preview{}, summary: "Describe a deletion, a rollback, a drain or a maintenance, and change nothing"}}
+	return []route{{pattern: "POST /v1/preview", id: "preview", need: access.Operator, harmless: true, strict: true, conditional: true,
+		answer: answer, in: previewRequest{}, out: preview{}, summary: "Describe a deletion, a rollback, a drain or a maintenance, and change nothing"}}
 }
 
 // previewed is the route of an operation whose manager cannot change the cluster. describe returns
