@@ -23,7 +23,8 @@ const parentEnv = "SHEEP_GUARDIAN_OF"
 // readyWord is what the guardian writes to stdout once it watches.
 const readyWord = "ready\n"
 
-const readyTimeout = 10 * time.Second
+// readyTimeout bounds the guardian's start, which takes many seconds on a starved machine.
+const readyTimeout = 2 * time.Minute
 
 // pipeTimeout bounds the wait for a guardian that does not read: it was stopped, and the pipe is
 // full.
@@ -86,7 +87,9 @@ func Start(argv []string, log *slog.Logger) (*Guard, error) {
 	}
 	late := time.AfterFunc(readyTimeout, func() { cmd.Process.Kill() })
 	_, err = io.ReadFull(out, make([]byte, len(readyWord)))
-	late.Stop()
+	if !late.Stop() {
+		err = fmt.Errorf("it took more than %v; check the machine's load, and start the node again", readyTimeout)
+	}
 	if err != nil {
 		cmd.Process.Kill()
 		cmd.Wait()

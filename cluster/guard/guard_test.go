@@ -15,6 +15,7 @@ import (
 
 	"github.com/sheepdog-go/sheepdog/cluster/state"
 	"github.com/sheepdog-go/sheepdog/cluster/wire"
+	"github.com/sheepdog-go/sheepdog/tests/tier"
 )
 
 // The test binary is also the guardian, and a daemon that has one.
@@ -174,6 +175,16 @@ func syscallTerm(t *testing.T, pid int) {
 		}
 		time.Sleep(5 * time.Millisecond)
 	}
+}
+
+func TestGuardianMayStartSlowly(t *testing.T) {
+	tier.Slow(t)
+	t.Parallel()
+	g, err := Start([]string{"sh", "-c", `sleep 11; GUARD_TEST_ROLE=guardian exec "$0"`, os.Args[0]}, slog.Default())
+	if err != nil {
+		t.Fatal(err)
+	}
+	g.Stop()
 }
 
 // A guardian that was stopped reads nothing: neither telling it nor stopping it may hang the
