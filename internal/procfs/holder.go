@@ -78,11 +78,27 @@ func (s *socketSearch) amongRecent() (pid int, fd string) {
 			continue
 		}
 		searched[h.pid] = true
+		if fd := s.find(h.pid, neighbours(h.fd)); fd != "" {
+			return h.pid, fd
+		}
 		if fd, _ := s.search(h.pid, firstFiles); fd != "" {
 			return h.pid, fd
 		}
 	}
 	return 0, ""
+}
+
+// neighbours lists the descriptors around fd, the nearest first, or none if fd is a first file.
+// A client with thousands of connections, such as an NVMe host, has its next socket there.
+func neighbours(fd string) (fds []string) {
+	last, _ := strconv.Atoi(fd)
+	if last < firstFiles {
+		return nil
+	}
+	for distance := 1; distance <= firstFiles; distance++ {
+		fds = append(fds, strconv.Itoa(last+distance), strconv.Itoa(last-distance))
+	}
+	return fds
 }
 
 func (s *socketSearch) amongAll() (pid int, fd string) {

@@ -65,6 +65,20 @@ func TestRecentHoldersAreSearchedFirst(t *testing.T) {
 	}
 }
 
+func TestNextSocketOfALargeClientIsFoundQuickly(t *testing.T) {
+	const host, files = 10, 3 * firstFiles
+	proc, seen := t.TempDir(), new(recent)
+	addProcess(t, proc, host, "/usr/bin/spdk", files)
+	seen.add(held{host, fmt.Sprint(files)})
+	for _, fd := range []int{files + 6, files + 3, files + 12} {
+		s := &socketSearch{proc: proc, link: fmt.Sprintf("socket:[%d]", fd), recent: seen}
+		os.Symlink(s.link, fmt.Sprint(proc, "/", host, "/fd/", fd))
+		if got := s.holder(); got != host || s.looked > 20 {
+			t.Errorf("descriptor %d: process %d, after %d files", fd, got, s.looked)
+		}
+	}
+}
+
 func TestSearchPassesOverLargeProcesses(t *testing.T) {
 	proc := t.TempDir()
 	addProcess(t, proc, 1, "/sbin/init", 3)
