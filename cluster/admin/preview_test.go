@@ -11,6 +11,20 @@ import (
 	"github.com/sheepdog-go/sheepdog/cluster/state"
 )
 
+func TestPreviewIsDescribedAsConditional(t *testing.T) {
+	_, clients := start(t, 1)
+	_, text := call(t, clients[0], "GET /v1/openapi.json", "")
+	var description struct {
+		Paths map[string]map[string]struct{ Parameters []struct{ Name string } }
+	}
+	if err := json.Unmarshal(text, &description); err != nil {
+		t.Fatal(err)
+	}
+	if got := description.Paths["/v1/preview"]["post"].Parameters; len(got) != 1 || got[0].Name != "If-Match" {
+		t.Errorf("its parameters are %v", got)
+	}
+}
+
 func TestPreviewsSayWhatCommandsAskAndChangeNothing(t *testing.T) {
 	cluster, clients := start(t, 3)
 	format(t, clients[0], 3)

@@ -317,9 +317,6 @@ func TestEveryChangeHasARow(t *testing.T) {
 			}
 		}
 	}
-	if op := description.Paths["/v1/preview"]["post"]; !slices.Contains(op.Parameters, struct{ Name string }{"If-Match"}) {
-		t.Errorf("the preview honours If-Match, but has the parameters %v", op.Parameters)
-	}
 	if ok := description.Paths["/v1/vdis/{name}"]["get"].Responses["200"]; ok.Headers["ETag"] == nil || ok.Content == nil {
 		t.Errorf("the answer of getVDI is described as %v", ok)
 	}
