@@ -99,19 +99,21 @@ func (l local) CheckScope(ctx context.Context, self bool, q *manage.CheckRequest
 }
 
 // checkPasses is how often groups are looked for again that got another primary while it was their
-// turn, and checkPause how long that may take each time.
+// turn, or whose primary's answer broke off, and checkPause how long that may take each time.
 const (
 	checkPasses = 5
 	checkPause  = time.Second
 )
 
-// checkAll has every node check its primaries. Groups that nobody checked, because no primary
-// serves them now, are an error.
+// checkAll has every node check its primaries. Groups that nobody checked are an error. A lost
+// connection alone is none: a change of the network path ends it too.
 func (l local) checkAll(ctx context.Context, root uint32, event func(manage.CheckEvent)) {
 	self := l.s.node.ID()
 	missing := l.s.node.Map().FamilyGroups(root) // none: all, in the first pass
+	var failures []manage.CheckEvent             // of the last pass
 	for range checkPasses {
 		m := l.s.node.Map()
+		failures = nil
 		left := make(map[uint32]bool, len(m.Groups))
 		for _, g := range m.Groups {
 			left[uint32(g.ID)] = len(missing) == 0
@@ -119,7 +121,7 @@ func (l local) checkAll(ctx context.Context, root uint32, event func(manage.Chec
 		for _, id := range missing {
 			left[id] = m.Group(state.GroupID(id)) != nil
 		}
-		var mu sync.Mutex // guards left
+		var mu sync.Mutex // guards left and failures
 		counted := func(e manage.CheckEvent) {
 			mu.Lock()
 			for _, id := range e.Checked {
@@ -135,7 +137,10 @@ func (l local) checkAll(ctx context.Context, root uint32, event func(manage.Chec
 			case n.Primaries == 0:
 			default:
 				if err := l.s.peer(n.Addr()).CheckScope(ctx, true, &manage.CheckRequest{Groups: missing, Root: root}, counted); err != nil {
-					event(manage.CheckEvent{Node: n.ID, Error: fmt.Sprintf("check the groups of %s: %v", n.Addr(), err), End: true})
+					event(manage.CheckEvent{Node: n.ID, End: true})
+					mu.Lock()
+					defer mu.Unlock()
+					failures = append(failures, manage.CheckEvent{Node: n.ID, Error: fmt.Sprintf("check the groups of %s: %v", n.Addr(), err)})
 				}
 			}
 		})
@@ -151,6 +156,9 @@ func (l local) checkAll(ctx context.Context, root uint32, event func(manage.Chec
 		if wait.Sleep(ctx, checkPause) != nil {
 			return
 		}
+	}
+	for _, e := range failures {
+		event(e)
 	}
 	event(manage.CheckEvent{Node: self, Error: fmt.Sprintf("%d groups were not checked: they have no primary now", len(missing)), End: true})
 }
