@@ -148,6 +148,28 @@ func TestRule22PressureBeforeTheBounds(t *testing.T) {
 	}
 }
 
+// TestRule28OnlyLargeWritesObeyTheirPressure stops a sync on a slow drive, far below DirtyBytesMax.
+func TestRule28OnlyLargeWritesObeyTheirPressure(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		sim, _, s := simStore(t, func(c *Config) { c.DirtyBytesMax, c.CheckpointBytes = 64<<20, 64<<20 })
+		s.sync.speed.set(20 * time.Millisecond)
+		resume := make(chan struct{})
+		defer close(resume)
+		sim.Before(func(op, name string) error {
+			if op == "syncfs" || op == "sync" && strings.Contains(name, "/obj/") {
+				<-resume
+			}
+			return nil
+		})
+		for i := 0; i < 64 && s.Pressure().Delay == 0; i++ {
+			must(t, writeBlocks(s.Group(1), i, 0, fill(1, 64)))
+		}
+		if p := s.Pressure(); p.Delay == 0 || !p.Large || p.Bulk {
+			t.Errorf("the pressure is %+v", p)
+		}
+	})
+}
+
 // TestRule22LargeWritesOnAFastDrive stops a sync on a drive that was fast until then. A writer of
 // large blocks is delayed and then told to wait, before Stage blocks it.
 func TestRule22LargeWritesOnAFastDrive(t *testing.T) {
