@@ -104,7 +104,8 @@ const rootCgroup = 1
 // outside this PID namespace, or if the kernel holds the socket. The socket's cgroup decides then,
 // because a container has its own: it must contain a process of that user on the host.
 func (s socket) onHost() bool {
-	if pid := procfs.Holder(strconv.FormatUint(uint64(s.inode), 10), 0); pid != 0 {
+	sought := procfs.Socket{Inode: strconv.FormatUint(uint64(s.inode), 10), Addr: s.local.Addr(), Closed: s.closed}
+	if pid := procfs.Holder(sought, 0); pid != 0 {
 		return OnHost(pid)
 	}
 	cgroups := cgroupMount()

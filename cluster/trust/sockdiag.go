@@ -40,10 +40,18 @@ const (
 
 // socket is what the kernel reports of a TCP socket.
 type socket struct {
+	local, peer netip.AddrPort // as findSocket got them
+
 	state  uint8
 	uid    int
 	inode  uint32 // 0: it is closed or not accepted yet, and uid means nothing
 	cgroup uint64 // the id of its creator's cgroup in version 2; 0: not reported
+}
+
+// closed reports whether no process has the socket any more.
+func (s socket) closed() bool {
+	now, ok := findSocket(s.local, s.peer)
+	return !ok || now.inode != s.inode
 }
 
 // connectedSocket finds the open socket of this machine at one address that is connected to peer.
@@ -88,7 +96,7 @@ func findSocket(local, peer netip.AddrPort) (socket, bool) {
 	if err != nil || a.Header.Type != unix.SOCK_DIAG_BY_FAMILY {
 		return socket{}, false
 	}
-	return socket{a.State, int(a.UID), a.Inode, cgroupAttribute(b[size:n])}, true
+	return socket{local, peer, a.State, int(a.UID), a.Inode, cgroupAttribute(b[size:n])}, true
 }
 
 // cgroupAttribute finds the cgroup's id among netlink attributes. Each begins with its length and

@@ -5,6 +5,7 @@ import (
 	"bytes"
 	"iter"
 	"math"
+	"net/netip"
 	"os"
 	"path/filepath"
 	"slices"
@@ -23,10 +24,20 @@ const (
 	newProcesses = 32
 )
 
-// Holder returns a process that has the socket with an inode open, or 0 if it sees none. It does
-// not search the process skip, which may be 0.
-func Holder(inode string, skip int) int {
-	return (&socketSearch{proc: "/proc", link: "socket:[" + inode + "]", skip: skip, recent: &recentHolders}).holder()
+// Socket is a TCP socket of this machine.
+type Socket struct {
+	Inode string
+	Addr  netip.Addr // its own
+	// Closed, if set, is asked during a long search, which would otherwise look at every file.
+	Closed func() bool
+}
+
+// Holder returns a process that has a socket open, or 0 if it sees none. It does not search the
+// process skip, which may be 0.
+func Holder(sock Socket, skip int) int {
+	s := &socketSearch{proc: "/proc", link: "socket:[" + sock.Inode + "]", addr: sock.Addr.Unmap(), closed: sock.Closed,
+		skip: skip, recent: &recentHolders, seen: seenSoFar}
+	return s.holder()
 }
 
 // Holds reports whether the socket with an inode is among the first files of a process.
@@ -42,25 +53,74 @@ func Processes() []int { return (&socketSearch{proc: "/proc"}).newestFirst() }
 // socketSearch finds a process that has a socket open. The kernel has no index for that, so it
 // looks at the open files of processes, in the order in which they are likely to have the socket.
 type socketSearch struct {
-	proc   string  // where procfs is
-	link   string  // of the socket, as in proc/PID/fd
-	skip   int     // a process that cannot have it
-	recent *recent // may be nil
-	looked int     // files
+	proc   string // where procfs is
+	link   string // of the socket, as in proc/PID/fd
+	addr   netip.Addr
+	closed func() bool // may be nil
+	skip   int         // a process that cannot have it
+	recent *recent     // may be nil
+	seen   *seen       // may be nil
+	looked int         // files
+
+	askAt int // see inVain
+	gone  bool
 }
 
 // holder returns the process, or 0. Of processes that share the socket it is the first ancestor, so
 // a child between fork and exec does not pass for its parent.
 func (s *socketSearch) holder() int {
-	pid, fd := s.amongRecent()
+	pid, fd := s.amongSeen()
 	if fd == "" {
-		pid, fd = s.amongAll()
+		pid, fd = s.inTurn()
 	}
 	if fd == "" {
 		return 0
 	}
 	s.recent.add(held{pid, fd})
+	if s.seen != nil {
+		s.seen.users.set(s.addr, pid)
+	}
 	return s.ancestor(pid, fd)
+}
+
+// amongSeen looks where a search has passed the socket, and then at the node that uses its address.
+func (s *socketSearch) amongSeen() (pid int, fd string) {
+	if s.seen == nil {
+		return 0, ""
+	}
+	if h := s.seen.sockets.get(s.link); h.pid != 0 && h.pid != s.skip && s.find(h.pid, []string{h.fd}) != "" {
+		return h.pid, h.fd
+	}
+	if pid = s.seen.users.get(s.addr); pid != 0 && pid != s.skip && s.runsOwnProgram(pid) {
+		fd, _ = s.search(pid, firstOwnFiles)
+	}
+	return pid, fd
+}
+
+// inTurn searches the machine after the searches that are under way, which may pass the socket.
+func (s *socketSearch) inTurn() (pid int, fd string) {
+	if s.seen != nil {
+		waited, end := s.seen.takeTurn()
+		defer end()
+		if waited {
+			pid, fd = s.amongSeen()
+		}
+	}
+	if fd == "" {
+		pid, fd = s.amongRecent()
+	}
+	if fd == "" {
+		pid, fd = s.amongAll()
+	}
+	return pid, fd
+}
+
+// inVain reports whether the socket has been closed. It asks at most once for firstFiles files.
+func (s *socketSearch) inVain() bool {
+	if s.closed != nil && !s.gone && s.looked >= s.askAt {
+		s.gone, s.askAt = s.closed(), s.looked+firstFiles
+	}
+	return s.gone
 }
 
 // amongRecent looks where the last sockets were found. Nodes connect to each other again and again
@@ -74,7 +134,7 @@ func (s *socketSearch) amongRecent() (pid int, fd string) {
 	}
 	searched := map[int]bool{}
 	for _, h := range list {
-		if searched[h.pid] {
+		if searched[h.pid] || s.inVain() {
 			continue
 		}
 		searched[h.pid] = true
@@ -104,6 +164,9 @@ func neighbours(fd string) (fds []string) {
 func (s *socketSearch) amongAll() (pid int, fd string) {
 	var large []int
 	for pid, limit := range s.likeliestFirst() {
+		if s.inVain() {
+			return 0, ""
+		}
 		fd, more := s.search(pid, limit)
 		if fd != "" {
 			return pid, fd
@@ -189,6 +252,7 @@ func (s *socketSearch) search(pid, limit int) (fd string, more bool) {
 	defer dir.Close()
 	for more = true; fd == "" && more && limit > 0; limit -= firstFiles {
 		fds, _ := dir.Readdirnames(firstFiles)
+		slices.Reverse(fds) // the newest ones tend to come last
 		fd, more = s.find(pid, fds), len(fds) == firstFiles
 	}
 	return fd, more
@@ -199,7 +263,11 @@ func (s *socketSearch) find(pid int, fds []string) string {
 	dir := s.path(pid, "fd/")
 	for _, fd := range fds {
 		s.looked++
-		if link, err := os.Readlink(dir + fd); err == nil && link == s.link {
+		link, _ := os.Readlink(dir + fd)
+		if s.seen != nil && strings.HasPrefix(link, "socket:") {
+			s.seen.sockets.set(link, held{pid, fd})
+		}
+		if link == s.link {
 			return fd
 		}
 	}
