@@ -41,7 +41,7 @@ func newNetworks(n *Node) *networks {
 	w := &networks{n: n, routed: map[[2]netip.Addr]bool{}}
 	own := make([]PeerListen, len(n.cfg.PeerListen))
 	w.own.Store(&own)
-	w.paths = wire.NewPaths(wire.PathsConfig{Net: n.cfg.Net, Zone: n.cfg.Zone, Demand: w.demand, Logger: n.log,
+	w.paths = wire.NewPaths(wire.PathsConfig{Net: n.cfg.Net, Zone: n.cfg.Zone, Demand: w.demand, Pulse: &n.pulse, Logger: n.log,
 		Secure: func(path wire.Network) wire.Network { return n.trust.Over(doorNetwork{path, n.membership}) }})
 	if len(own) > 0 {
 		if m, _, err := nodedir.ReadSavedMap(n.cfg.Dirs[0], n.cfg.Store.FS); err == nil {

@@ -17,6 +17,8 @@ const (
 	detoursMax = 3
 	// searchPause is the time after which the probes try further nodes.
 	searchPause = 500 * time.Millisecond
+	// starvedAt is the slowdown (beat.Pulse) from which a node rations its searches.
+	starvedAt = 2
 )
 
 // silent reports whether the current path, and every direct one that is not down, owes an answer
@@ -71,9 +73,26 @@ func (p *path) precedence() int {
 	return 2
 }
 
+// maySearch lets a node that is short of processors search for only one route at a time. All its
+// routes look silent (R36), and the dials of their searches would keep them so. mu is held.
+func (ps *Paths) maySearch(now time.Time) bool {
+	slowdown := ps.cfg.Pulse.Slowdown()
+	if slowdown >= starvedAt && now.Sub(ps.searched) < time.Duration(slowdown*float64(searchPause)) {
+		return false
+	}
+	ps.searched = now
+	return true
+}
+
 // candidates returns the most promising node for a detour, and the next few of the others, which
-// take turns. mu is held.
+// take turns. Without a search it is only the node that has worked last. mu is held.
 func (ps *Paths) candidates(r *route, now time.Time) []string {
+	if !ps.maySearch(now) {
+		if r.via == "" {
+			return nil
+		}
+		return []string{r.via}
+	}
 	var list []*route
 	proven := map[string]bool{}
 	for _, o := range ps.routes {

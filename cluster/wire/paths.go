@@ -11,6 +11,8 @@ import (
 	"sync"
 	"sync/atomic"
 	"time"
+
+	"github.com/sheepdog-go/sheepdog/cluster/beat"
 )
 
 // Paths is a Network that keeps one route to each node. It reaches a node at its peer addresses, at
@@ -31,9 +33,11 @@ type Paths struct {
 	routes map[string]*route    // by main address
 	conns  map[string][]*dialed // by the address that the caller dialed
 	alert  bool                 // some route was in doubt at the last look
+
+	searched time.Time // when any route last searched for a detour
 }
 
-// PathsConfig is what Paths needs of its node. Every field but Zone must be set.
+// PathsConfig is what Paths needs of its node. Every field but Zone and Pulse must be set.
 type PathsConfig struct {
 	Net  Network
 	Zone string
@@ -41,6 +45,7 @@ type PathsConfig struct {
 	Secure func(Network) Network
 	// Demand is called several times a second.
 	Demand func() PathDemand
+	Pulse  *beat.Pulse
 	Logger *slog.Logger
 }
 
