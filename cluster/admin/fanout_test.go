@@ -72,7 +72,7 @@ func verifyOver(t *testing.T, way *breaking, findings ...string) manage.Verdict 
 
 func TestCheckOutlastsALostConnection(t *testing.T) {
 	tier.Slow(t)
-	// The cuts fall before the answer, and in its header, its finding, its groups and its last line.
+	// The cuts fall in each part of the answer: its header, finding, groups and last line.
 	for after := 0; after <= 450; after += 50 {
 		t.Run(fmt.Sprint(after), func(t *testing.T) {
 			t.Parallel()
