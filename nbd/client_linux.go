@@ -32,7 +32,7 @@ func processBehind(nc net.Conn) int {
 			if user != strconv.Itoa(os.Geteuid()) { // it may be out of sight: do not search our files in vain
 				skip = os.Getpid()
 			}
-			return procfs.Holder(procfs.Socket{Inode: inode, Addr: client.Addr()}, skip)
+			return procfs.Holder(inode, skip)
 		}
 	}
 	return 0

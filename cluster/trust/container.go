@@ -105,7 +105,7 @@ const rootCgroup = 1
 // because a container has its own: it must contain a process of that user on the host.
 func (s socket) onHost() bool {
 	sought := procfs.Socket{Inode: strconv.FormatUint(uint64(s.inode), 10), Addr: s.local.Addr(), Closed: s.closed}
-	if pid := procfs.Holder(sought, 0); pid != 0 {
+	if pid := sought.Holder(0); pid != 0 {
 		return OnHost(pid)
 	}
 	cgroups := cgroupMount()

@@ -32,9 +32,12 @@ type Socket struct {
 	Closed func() bool
 }
 
-// Holder returns a process that has a socket open, or 0 if it sees none. It does not search the
-// process skip, which may be 0.
-func Holder(sock Socket, skip int) int {
+// Holder returns a process that has the socket with an inode open, or 0 if it sees none. It does
+// not search the process skip, which may be 0.
+func Holder(inode string, skip int) int { return Socket{Inode: inode}.Holder(skip) }
+
+// Holder is quicker than the function if many nodes of one machine connect to each other.
+func (sock Socket) Holder(skip int) int {
 	s := &socketSearch{proc: "/proc", link: "socket:[" + sock.Inode + "]", addr: sock.Addr.Unmap(), closed: sock.Closed,
 		skip: skip, recent: &recentHolders, seen: seenSoFar}
 	return s.holder()
