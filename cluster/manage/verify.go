@@ -59,6 +59,7 @@ func (m *Manager) Verify(ctx context.Context, r VerifyRequest) (Verdict, error) 
 			checked[id] = true
 		}
 		if last := counted[e.Node]; e.End { // groups that moved meanwhile get another pass
+			total -= last.Total - last.Groups
 			delete(counted, e.Node)
 		} else if e.Groups > 0 || e.Objects > 0 || e.Total > 0 {
 			total, counted[e.Node] = total+e.Total-last.Total, e
