@@ -35,8 +35,6 @@ func (m *Map) Admit(c *Command) error {
 		return m.admitTerms(c.SetTenant)
 	case c.NodeOut != nil && c.NodeOut.Remove:
 		return cmp.Or(m.admitRemoval(c.NodeOut.Node), m.admitPortalRemoval(c.NodeOut.Node))
-	case c.MirrorPromote != nil || c.MirrorEnd != nil:
-		return m.admitFreeing(c)
 	case c.RestoreVDI != nil:
 		return m.admitRestore(c.RestoreVDI)
 	case c.AddPool != nil:

@@ -57,33 +57,6 @@ func (e *edit) renameStale(s *MirrorSet) {
 	}
 }
 
-// FreedCopies lists the StaleCopies that a promotion or the end of a set would make writable. Below
-// level 4 Apply does not rename them, so the proposer has to.
-func (m *Map) FreedCopies(c *Command) []*VDI {
-	var s *MirrorSet
-	switch {
-	case c.MirrorPromote != nil:
-		if s = m.MirrorSet(c.MirrorPromote.Set); s != nil && !c.MirrorPromote.Force && !m.Inherits(s) {
-			return nil
-		}
-	case c.MirrorEnd != nil && !c.MirrorEnd.Unpair:
-		s = m.MirrorSet(c.MirrorEnd.Set)
-	}
-	if s == nil {
-		return nil
-	}
-	return m.StaleCopies(s)
-}
-
-// admitFreeing keeps older programs from making a stale copy writable under its original's name.
-func (m *Map) admitFreeing(c *Command) error {
-	if stale := m.FreedCopies(c); len(stale) > 0 && !m.AtLevel(4) {
-		return refuse(Invalid, "%s has left the set, and its data is older than that of the other VDIs: "+
-			"remove its setting mirror and rename it, or repeat the command with the newest sheep, which does both", stale[0].Name)
-	}
-	return nil
-}
-
 // forgetSet keeps a deleted copy that had left from joining a set when it is undeleted. This site
 // may be the primary one by then.
 func (e *edit) forgetSet(vid uint32) {

@@ -55,15 +55,9 @@ func TestM6ACopyIsRenamedOnce(t *testing.T) {
 	}
 }
 
-func TestM6AtLevel3TheProposerRenames(t *testing.T) {
+func TestM6ApplyRenamesNothingAtLevel3(t *testing.T) {
 	for _, c := range freeingCommands {
 		_, b := withLeftCopy(t, 3)
-		if err := b.m.Admit(&c); err == nil || !strings.Contains(err.Error(), "db has left the set") {
-			t.Errorf("the command of an older program gets %v", err)
-		}
-		if err := b.m.Admit(&mirrorPromote); err != nil {
-			t.Errorf("a promotion that Apply refuses gets %v", err)
-		}
 		if b.must(c); b.m.Working("db") == nil {
 			t.Error("Apply has changed at level 3")
 		}
