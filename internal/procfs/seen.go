@@ -37,7 +37,7 @@ func (s *seen) takeTurn() (waited bool, end func()) {
 	}
 }
 
-// hints is a table that begins anew when it is full.
+// hints is a table that is cleared when it is full.
 type hints[K comparable, V any] struct {
 	mu    sync.Mutex
 	table map[K]V
