@@ -108,6 +108,9 @@ func (s socket) onHost() bool {
 	if pid := sought.Holder(0); pid != 0 {
 		return OnHost(pid)
 	}
+	if s.state == tcpEstablished && s.closed() { // its request may still lie unread
+		return false
+	}
 	cgroups := cgroupMount()
 	if s.cgroup <= rootCgroup || cgroups == "" || othersHidden() {
 		return true

@@ -30,4 +30,7 @@ func TestSocketKnowsWhenItIsClosed(t *testing.T) {
 	if !client.closed() || !listener.closed() {
 		t.Errorf("after their end: the client %v, the listener %v", client.closed(), listener.closed())
 	}
+	if client.onHost() {
+		t.Error("a client that has closed its socket counts as one of the host")
+	}
 }
