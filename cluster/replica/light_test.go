@@ -24,7 +24,10 @@ func TestR42LightWritesAreNotDelayed(t *testing.T) {
 			if m.From == r.others[0].Host && (m.Kind == wire.KindAcks || m.Kind == wire.KindSyncStart) {
 				m.Flags |= uint8(flags.Load())
 			}
-			return world.Fate(time.Millisecond)
+			if m.Kind == wire.KindWrite { // so that all writes are under way together
+				return world.Fate(time.Millisecond)
+			}
+			return world.Arrives // delayed entries overtake each other, and wait to be sent again
 		})
 		r.write(0, 2)
 		if !answered(r.writing(0, 3), delay/5) {
