@@ -119,8 +119,9 @@ func Start(cfg Config) (*Gossip, error) {
 	mc.Delegate, mc.Events, mc.Alive, mc.Merge, mc.Conflict = delegate{g}, delegate{g}, delegate{g}, delegate{g}, delegate{g}
 	mc.Logger = log.New(logWriter{cfg.Logger}, "", 0)
 	mc.GossipInterval = 2 * beat.Base
+	listed := make(chan struct{})
 	if cfg.Connections != nil {
-		if mc.Transport, err = newLimitedTransport(mc, g); err != nil {
+		if mc.Transport, err = newLimitedTransport(mc, g, listed); err != nil {
 			return nil, fmt.Errorf("gossip on %s port %d: %w", cfg.Host, cfg.Port, err)
 		}
 	}
@@ -130,6 +131,7 @@ func Start(cfg Config) (*Gossip, error) {
 		return nil, fmt.Errorf("gossip on %s port %d: %w", cfg.Host, cfg.Port, err)
 	}
 	g.ml = ml
+	close(listed)
 	g.wg.Go(g.join)
 	return g, nil
 }

@@ -22,16 +22,18 @@ type limitedTransport struct {
 	door    *door.Door
 	streams chan net.Conn
 	packets chan *memberlist.Packet // nil without a door
-	stopped chan struct{}
+
+	stopping, stopped chan struct{} // closed when Shutdown begins and ends
 }
 
-func newLimitedTransport(mc *memberlist.Config, g *Gossip) (*limitedTransport, error) {
+func newLimitedTransport(mc *memberlist.Config, g *Gossip, listed <-chan struct{}) (*limitedTransport, error) {
 	inner, err := memberlist.NewNetTransport(&memberlist.NetTransportConfig{BindAddrs: []string{mc.BindAddr}, BindPort: mc.BindPort, Logger: mc.Logger})
 	if err != nil {
 		return nil, fmt.Errorf("could not set up network transport: %w", err)
 	}
-	t := &limitedTransport{NetTransport: inner, door: g.cfg.Door, streams: make(chan net.Conn), stopped: make(chan struct{})}
-	go t.pass(g.cfg.Connections)
+	t := &limitedTransport{NetTransport: inner, door: g.cfg.Door, streams: make(chan net.Conn),
+		stopping: make(chan struct{}), stopped: make(chan struct{})}
+	go t.pass(g.cfg.Connections, listed)
 	if t.door != nil {
 		t.packets = make(chan *memberlist.Packet)
 		go t.filter(g.hasMet)
@@ -40,7 +42,14 @@ func newLimitedTransport(mc *memberlist.Config, g *Gossip) (*limitedTransport, e
 }
 
 // pass hands the accepted connections on, until Shutdown.
-func (t *limitedTransport) pass(table *connlimit.Table) {
+//
+// memberlist takes connections before it has listed its own node. A node that joined then would get
+// an empty list, and drop this one's packets until the next exchange, up to 20 s later.
+func (t *limitedTransport) pass(table *connlimit.Table, listed <-chan struct{}) {
+	select {
+	case <-listed:
+	case <-t.stopping:
+	}
 	for {
 		select {
 		case <-t.stopped:
@@ -107,6 +116,7 @@ func (t *limitedTransport) StreamCh() <-chan net.Conn { return t.streams }
 // Shutdown implements memberlist.Transport. memberlist calls it once, and takes connections until
 // it has returned.
 func (t *limitedTransport) Shutdown() error {
+	close(t.stopping)
 	defer close(t.stopped)
 	return t.NetTransport.Shutdown()
 }
